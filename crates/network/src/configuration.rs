@@ -69,7 +69,7 @@ impl Kernel {
             "published ports may not reach this machine's replicas",
         );
         let moved =
-            if before.as_ref() == Some(&targets) { Ok(()) } else { move_udp_flows(targets.clone()).await };
+            if before.as_ref() == Some(&targets) { Ok(()) } else { move_flows(targets.clone()).await };
         self.forwarded = moved.is_ok().then_some(targets);
         warn(moved, "UDP clients may keep sending to replicas that have been replaced");
         Ok(())
@@ -95,12 +95,21 @@ impl Kernel {
     }
 }
 
-async fn move_udp_flows(targets: Targets) -> anyhow::Result<()> {
+async fn move_flows(targets: Targets) -> anyhow::Result<()> {
     if targets.is_empty() {
         return Ok(());
     }
     let is_outdated = move |flow: &conntrack::Flow| {
         targets.get(&flow.requested).is_some_and(|target| *target != flow.reached)
     };
+    let selection = is_outdated.clone();
+    // This takes a second, which must not delay the next change of the rules.
+    drop(spawn_blocking(move || {
+        if let Err(error) = conntrack::delete_unanswered_connections(selection) {
+            tracing::warn!(
+                "clients may keep trying to connect to replicas that have been replaced: {error:#}"
+            );
+        }
+    }));
     spawn_blocking(move || conntrack::delete_udp_flows(is_outdated)).await?
 }

@@ -12,7 +12,7 @@ use crate::model::docker::{full_block, name_is_taken};
 use crate::model::plan::{Key, Plan, RemotePeer};
 use crate::model::status::{DeviceStatus, NetworkStatus, PeerStatus, Problem, ProblemKind, Status};
 use crate::model::{essential_chains, stable};
-use crate::{UNIT, problem, resolver};
+use crate::{UNIT, problem};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The stored directory and the rules differ for a moment whenever a replica changes.
@@ -38,7 +38,7 @@ pub async fn inspect(machine: &Machine) -> anyhow::Result<Status> {
             (ProblemKind::Docker, inspect_docker(machine, &plan, &mut status).await),
         ];
         stable::describe(&machine.load_directory(), &mut status);
-        if !status.stable_addresses.is_empty() && !resolver::has_upstream() {
+        if !status.stable_addresses.is_empty() && !kernel::has_resolver_address() {
             status.problems.push(Problem {
                 kind: ProblemKind::Applications,
                 message: "names do not resolve to stable addresses here, because systemd-resolved does not serve the containers".to_owned(),

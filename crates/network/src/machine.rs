@@ -131,7 +131,7 @@ impl Machine {
 
     /// Whether new containers can rely on the daemon for the names of applications. Needs root.
     pub fn has_resolver(&self) -> bool {
-        self.state_dir.join(RESOLVER_FILE).exists() && crate::resolver::has_upstream()
+        self.state_dir.join(RESOLVER_FILE).exists() && crate::kernel::has_resolver_address()
     }
 
     pub(crate) fn set_has_resolver(&self, has_resolver: bool) -> anyhow::Result<()> {

@@ -289,7 +289,10 @@ impl Process {
 async fn log_requests(output: ChildStdout) {
     let mut lines = BufReader::new(output).split(b'\n');
     while let Ok(Some(line)) = lines.next_segment().await {
-        tracing::info!("request {}", String::from_utf8_lossy(&line));
+        // HAProxy writes its own notices there too.
+        if line.starts_with(b"client=") {
+            tracing::info!("request {}", String::from_utf8_lossy(&line));
+        }
     }
 }
 

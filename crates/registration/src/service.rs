@@ -18,6 +18,8 @@ pub const OWNER_UNKNOWN: &str = "";
 pub const META_HOSTNAME: &str = "corediscover-hostname";
 /// Metadata key with the short id of the service's container.
 pub const META_CONTAINER: &str = "corediscover-container";
+/// Identifies the maintenance checks that the scheduler's executor has set, and may remove.
+pub const WITHDRAWAL_REASON: &str = "the scheduler is stopping the unit";
 
 /// A service definition, without its changing state (health and maintenance mode).
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -64,6 +64,22 @@ fn forwarding_headers_are_replaced_on_request_unless_the_sender_is_trusted() {
         "forwarded: for=192.0.2.3; for: 192.0.2.1; for: 127.0.0.9; host: strict; port: 443; proto: https; \
          x-real-ip: 192.0.2.1"
     );
+
+    let tags = ["replace-forwarded", "urlprefix-office/ allow=ip:192.0.2.1"];
+    proxy.register("office", "office", port, json!({"Tags": tags}));
+    proxy.settle();
+    for (sender, client, status) in [
+        ("127.0.0.9", "192.0.2.1", "200"),
+        ("127.0.0.9", "192.0.2.1, 192.0.2.7", "403"),
+        ("127.0.0.9", "192.0.2.1, unknown", "403"),
+        ("127.0.0.9", "", "403"),
+        ("127.0.0.7", "192.0.2.1", "403"),
+    ] {
+        let claim = format!("-HX-Forwarded-For: {client}");
+        let found =
+            curl(&["--interface", sender, "-HHost: office", &claim, "-o/dev/null", "-w%{http_code}", &url]);
+        assert_eq!(found, status, "{client} through {sender}");
+    }
 }
 
 #[test]

@@ -9,12 +9,13 @@ use crate::acl::ask;
 /// A word in all data that a caller without a token must not see.
 const MARKER: &str = "classified";
 /// Prefixes of the routes that may serve data: discovery, and constant or public facts.
-const READABLE: [&str; 17] = [
+const READABLE: [&str; 18] = [
     "connect/ca/roots",
     "agent/connect/ca/roots",
     "catalog/",
     "health/",
     "coordinate/",
+    "network/routes",
     "internal/ui/",
     "status/",
     "agent/service",

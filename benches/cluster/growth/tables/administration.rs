@@ -53,6 +53,8 @@ pub(super) const INSTANCES: DataSet = DataSet {
         flat(JOIN_NETWORK, "true").before(&[LEAVE_NETWORK]),
         flat(LEAVE_NETWORK, "true").before(&[JOIN_NETWORK]),
         flat("GET network/topology", "PublicKey").before(&[JOIN_NETWORK]),
+        flat("GET network/directory", "Containers").before(&[JOIN_NETWORK]),
+        flat("GET network/routes", "Services"),
         flat(CREATE_NETWORK, "true").before(&[JOIN_NETWORK]).undo(&[DELETE_NETWORK]),
         linear(DELETE_NETWORK, "true").before(&[JOIN_NETWORK, CREATE_NETWORK]),
         flat("GET operator/keyring", "Keys"),

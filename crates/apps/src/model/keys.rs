@@ -5,6 +5,8 @@ use serde_json::Value;
 use super::Problem;
 use super::compose::{Project, entries, is_unset, items};
 
+const EXTENSIONS: &str = "x-routes x-proxy-protocol x-drain x-job x-pinned x-restart-unhealthy x-shared";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Support {
     /// The key applies, with everything below it. The text describes any difference from Compose.
@@ -84,10 +86,7 @@ const SERVICE_KEYS: &[(&str, Support)] = &[
         Used("By default, one new replica starts before an old one stops."),
     ),
     ("deploy.update_config.monitor", Used("An update is undone if a new replica fails within this time.")),
-    (
-        "x-routes x-proxy-protocol x-drain x-job x-pinned x-restart-unhealthy x-shared",
-        Used("These are corediscover's extensions."),
-    ),
+    (EXTENSIONS, Used("These are corediscover's extensions.")),
     ("attach develop", Ignored("it is for development with `docker compose up`")),
     (
         "deploy.labels deploy.placement.preferences deploy.resources.reservations.cpus",
@@ -229,10 +228,24 @@ impl Walk<'_> {
                     "move the key into the service",
                 ));
             }
-            None if path.last().is_some_and(|key| key.starts_with("x-")) => {}
+            None if path.last().is_some_and(|key| key.starts_with("x-")) => {
+                // Outside the services, such keys usually hold YAML anchors.
+                let meant = path.last().filter(|_| !root.is_empty()).and_then(|key| intended_extension(key));
+                self.notes
+                    .extend(meant.map(|meant| format!("{place}: it has no effect; did you mean {meant}?")));
+            }
             None => self.problems.push(Problem::new(place, "this key is not supported", REMOVE)),
         }
     }
+}
+
+/// Other tools have extensions too, so only one that resembles ours is reported.
+fn intended_extension(key: &str) -> Option<String> {
+    if let Some(option @ ("allow" | "timeout")) = key.strip_prefix("x-") {
+        return Some(format!("`{option}` in an entry of x-routes"));
+    }
+    let similar = EXTENSIONS.split(' ').find(|known| strsim::osa_distance(known, key) <= 1)?;
+    Some(if similar == key { format!("{key} directly in the service") } else { similar.to_owned() })
 }
 
 /// The page `docs/compose-keys.md`.

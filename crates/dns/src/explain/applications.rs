@@ -12,7 +12,7 @@ use super::{Facts, instances};
 /// The number of stable addresses in a summary.
 const ADDRESSES_MAX: usize = 8;
 
-/// The services that have this name, with or without `tasks.` and a network, or this stable address.
+/// The services that have this name, with or without `tasks.` and a network, or this container or stable address.
 pub(super) fn find<'a>(facts: &Facts<'a>, requested: &str) -> Vec<UnitName<'a>> {
     let requested = requested.to_ascii_lowercase();
     let requested = requested.strip_prefix("tasks.").unwrap_or(&requested);
@@ -28,7 +28,14 @@ pub(super) fn find<'a>(facts: &Facts<'a>, requested: &str) -> Vec<UnitName<'a>> 
                 .is_ok_and(|address| service.addresses.values().any(|all| all.contains(&address)))
     };
     let services = facts.view.catalog.table::<Applications>().services();
-    services.filter(|(_, service)| is_meant(service)).map(|(name, _)| name).collect()
+    // Compose names a container `APPLICATION-SERVICE-NUMBER`.
+    let replica_of = requested.rsplit_once('-').filter(|(_, number)| number.parse::<u32>().is_ok());
+    let has_replica = |name: &UnitName<'_>| {
+        replica_of.is_some_and(|(start, _)| {
+            start.eq_ignore_ascii_case(&format!("{}-{}", name.application, name.service))
+        })
+    };
+    services.filter(|(name, service)| is_meant(service) || has_replica(name)).map(|(name, _)| name).collect()
 }
 
 pub(super) fn report(facts: &Facts<'_>, services: &[UnitName<'_>]) -> SubjectReport {

@@ -8,6 +8,7 @@ use corediscover_catalog::health::{NODE_MAINTENANCE, maintenance_id};
 use corediscover_catalog::state::{Check, SERF_HEALTH, Status, key_of};
 use corediscover_registration::Hidden;
 use corediscover_registration::checks::health_check_id;
+use corediscover_registration::service::WITHDRAWAL_REASON;
 
 use super::Facts;
 use super::instances::{FoundInstance, container_of};
@@ -94,6 +95,12 @@ fn failure(facts: &Facts<'_>, node: &str, check: &Check, container: Option<&str>
     let api = if node.eq_ignore_ascii_case(facts.view.agent) { facts.api } else { DEFAULT_API };
     let put = |path: &str| format!("`curl -X PUT {}`", quote(&format!("{api}/v1/agent/{path}")));
     if is_maintenance(check) {
+        if check.notes == WITHDRAWAL_REASON {
+            return (
+                "it is about to be stopped".to_owned(),
+                "wait until its restart, update or move has ended".to_owned(),
+            );
+        }
         if let Some((container, hidden)) = container.zip(Hidden::of_reason(&check.notes)) {
             let command = match hidden {
                 Hidden::Paused => "unpause",

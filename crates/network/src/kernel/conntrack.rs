@@ -1,8 +1,11 @@
-//! Deletes the kernel's records of UDP flows that a stable address has sent to a former container.
+//! Deletes the kernel's records of flows that a stable address has sent to a former container.
 //!
-//! A flow lasts as long as its client keeps sending, so a client with one socket would never reach the new container.
+//! A flow lasts as long as its client keeps sending. A UDP client with one socket would never reach the new container,
+//! and a TCP client would repeat its SYN to a dead machine until it gives up.
 
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use neli::attr::Attribute as _;
@@ -18,44 +21,78 @@ const GET: u16 = 0x0101;
 const DELETE: u16 = 0x0102;
 const TUPLE_ORIGINAL: u16 = 1;
 const TUPLE_REPLY: u16 = 2;
+const STATUS: u16 = 3;
 const TUPLE_IP: u16 = 1;
 const TUPLE_PROTOCOL: u16 = 2;
 const IP_SOURCE: u16 = 1;
 const IP_DESTINATION: u16 = 2;
 const PROTOCOL_NUMBER: u16 = 1;
 const AF_INET: u8 = 2;
+const TCP: u8 = 6;
 const UDP: u8 = 17;
+const STATUS_SEEN_REPLY: u32 = 2;
+
+/// A client waits this long for a response to its first SYN.
+const HANDSHAKE_TIME: Duration = Duration::from_secs(1);
 
 /// The header of netfilter's messages has the layout of a generic one, with the address family in place of the command.
 type Message = Genlmsghdr<u8, u16>;
 type Attribute = Nlattr<u16, Buffer>;
 
-/// A UDP flow.
 pub(crate) struct Flow {
     /// The address to which the client sends.
     pub requested: Ipv4Addr,
     /// The address at which its packets arrive.
     pub reached: Ipv4Addr,
+    protocol: u8,
+    has_reply: bool,
 }
 
-/// Deletes the flows that `is_outdated` selects. This function blocks.
+/// The encoded addresses and ports that identify a flow.
+type Tuple = Vec<u8>;
+
+/// Deletes the UDP flows that `is_outdated` selects. This function blocks.
 pub(crate) fn delete_udp_flows(is_outdated: impl Fn(&Flow) -> bool) -> anyhow::Result<()> {
-    let mut socket =
-        NlSocketHandle::connect(NlFamily::Netfilter, None, &[]).context("cannot open a netlink socket")?;
+    delete(&find(|flow| flow.protocol == UDP && is_outdated(flow))?)
+}
+
+/// Deletes the attempts to connect that `is_outdated` selects, and that get no response. This function blocks.
+pub(crate) fn delete_unanswered_connections(is_outdated: impl Fn(&Flow) -> bool) -> anyhow::Result<()> {
+    let is_waiting = |flow: &Flow| flow.protocol == TCP && !flow.has_reply && is_outdated(flow);
+    let waiting = find(is_waiting)?;
+    if waiting.is_empty() {
+        return Ok(());
+    }
+    // The response of a live container may be on its way, and its connection must not be cut.
+    std::thread::sleep(HANDSHAKE_TIME);
+    delete(&(&waiting & &find(is_waiting)?))
+}
+
+fn connect() -> anyhow::Result<NlSocketHandle> {
+    NlSocketHandle::connect(NlFamily::Netfilter, None, &[]).context("cannot open a netlink socket")
+}
+
+fn find(is_wanted: impl Fn(&Flow) -> bool) -> anyhow::Result<BTreeSet<Tuple>> {
+    let (mut socket, mut found) = (connect()?, BTreeSet::new());
     send(&mut socket, GET, &[NlmF::Request, NlmF::Dump], GenlBuffer::new())?;
-    let mut outdated = Vec::new();
     for response in socket.iter::<u16, Message>(false) {
         let NlPayload::Payload(message) = response?.nl_payload else { continue };
         let attributes = message.get_attr_handle();
-        if let (Some(original), Some(reply)) =
-            (attributes.get_attribute(TUPLE_ORIGINAL), attributes.get_attribute(TUPLE_REPLY))
-            && udp_flow(original, reply).is_some_and(|flow| is_outdated(&flow))
+        if let [Some(original), Some(reply), Some(status)] =
+            [TUPLE_ORIGINAL, TUPLE_REPLY, STATUS].map(|name| attributes.get_attribute(name))
+            && flow(original, reply, status).is_some_and(|flow| is_wanted(&flow))
         {
-            outdated.push(Attribute::new(true, false, TUPLE_ORIGINAL, original.payload().as_ref())?);
+            found.insert(original.payload().as_ref().to_vec());
         }
     }
+    Ok(found)
+}
+
+fn delete(tuples: &BTreeSet<Tuple>) -> anyhow::Result<()> {
+    let mut socket = connect()?;
     // The only likely failure is that a flow has expired meanwhile, so the responses are not read.
-    for tuple in outdated {
+    for tuple in tuples {
+        let tuple = Attribute::new(true, false, TUPLE_ORIGINAL, tuple.as_slice())?;
         send(&mut socket, DELETE, &[NlmF::Request], std::iter::once(tuple).collect())?;
     }
     Ok(())
@@ -71,9 +108,10 @@ fn send(
     Ok(socket.send(Nlmsghdr::new(None, kind, NlmFFlags::new(flags), None, None, payload))?)
 }
 
-fn udp_flow(original: &Attribute, reply: &Attribute) -> Option<Flow> {
-    field(original, TUPLE_PROTOCOL, PROTOCOL_NUMBER).filter(|number| *number == [UDP])?;
+fn flow(original: &Attribute, reply: &Attribute, status: &Attribute) -> Option<Flow> {
     Some(Flow {
+        protocol: u8::from_be_bytes(field(original, TUPLE_PROTOCOL, PROTOCOL_NUMBER)?),
+        has_reply: u32::from_be_bytes(status.payload().as_ref().try_into().ok()?) & STATUS_SEEN_REPLY != 0,
         requested: field::<4>(original, TUPLE_IP, IP_DESTINATION)?.into(),
         reached: field::<4>(reply, TUPLE_IP, IP_SOURCE)?.into(),
     })

@@ -8,7 +8,8 @@ use std::io::Write as _;
 use std::net::Ipv4Addr;
 
 use anyhow::Context as _;
-use corediscover_host::bounded;
+use corediscover_catalog::network::RESOLVER;
+use corediscover_host::{bounded, interfaces};
 
 pub(crate) use self::programs::DOCKERD;
 use self::programs::{IP, IPTABLES_RESTORE, IPTABLES_SAVE};
@@ -79,6 +80,11 @@ pub(crate) fn enable_proxy_arp(plan: &Plan) -> anyhow::Result<()> {
 
 pub(crate) fn is_forwarding() -> bool {
     !bounded::read_to_string(IP_FORWARD).is_ok_and(|value| value.trim() == "0")
+}
+
+/// Whether the machine has the address at which systemd-resolved serves containers.
+pub(crate) fn has_resolver_address() -> bool {
+    interfaces::addresses().is_ok_and(|all| all.iter().any(|(_, address)| *address == RESOLVER))
 }
 
 pub(crate) fn enable_forwarding() -> anyhow::Result<()> {

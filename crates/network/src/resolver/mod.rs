@@ -17,9 +17,9 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use corediscover_catalog::network::RESOLVER;
+use corediscover_host::descriptors;
 use corediscover_host::hint::fault;
 use corediscover_host::process::successor_can_take_over;
-use corediscover_host::{descriptors, interfaces};
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
@@ -27,10 +27,10 @@ use tokio::task::{AbortHandle, JoinSet};
 use self::askers::Askers;
 use self::server::{Server, Shared};
 pub(crate) use self::sockets::{Sockets, inherited};
-use crate::UNIT;
 use crate::directory::Listing;
 use crate::machine::Machine;
 use crate::model::plan::Plan;
+use crate::{UNIT, kernel};
 
 pub(crate) struct Resolver {
     shared: Arc<Shared>,
@@ -62,7 +62,7 @@ impl Resolver {
 
     /// Listens on exactly the plan's bridges, which must exist, or on none if systemd-resolved does not serve containers.
     pub(crate) fn follow(&mut self, plan: &Plan) -> anyhow::Result<()> {
-        let has_upstream = has_upstream();
+        let has_upstream = kernel::has_resolver_address();
         self.servers.retain(|bridge, (socket, task)| {
             // A socket does not follow a bridge that was deleted and created again.
             let is_current = has_upstream
@@ -104,11 +104,6 @@ impl Resolver {
         }
         self.tasks.shutdown().await;
     }
-}
-
-/// Whether systemd-resolved has its address for containers.
-pub(crate) fn has_upstream() -> bool {
-    interfaces::addresses().is_ok_and(|all| all.iter().any(|(_, address)| *address == RESOLVER))
 }
 
 fn explain(error: std::io::Error) -> anyhow::Result<UdpSocket> {

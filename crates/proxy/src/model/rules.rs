@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::access::{Access, Restriction};
 use super::client_address::Source;
+use super::forwarding::IS_TRUSTED;
 use super::redirect::Redirect;
 use super::runtime::server;
 use super::site::Slot;
@@ -14,6 +15,7 @@ use super::site::Slot;
 const FORWARDED_MAX: usize = 8;
 /// The least time for which a WebSocket may be silent.
 const TUNNEL_TIMEOUT: Duration = Duration::from_hours(1);
+const SET_CLIENT: &str = "    http-request set-var(txn.client)";
 const FORBID: &str = r#"    http-request return status 403 content-type text/plain string "This address may not use this service.\n""#;
 
 /// The options of a route that only a new configuration can change.
@@ -110,14 +112,17 @@ impl Rules {
         if conditions.is_empty() {
             return Ok(());
         }
+        let forbid = |text: &mut String| {
+            conditions.iter().try_for_each(|condition| writeln!(text, "{FORBID} if {condition}"))
+        };
+        // A trusted proxy need not pass itself, if it names its client.
+        writeln!(text, "{SET_CLIENT} src\n{SET_CLIENT} req.hdr_ip(x-forwarded-for,-1) if {IS_TRUSTED}")?;
+        forbid(text)?;
         // As in Fabio, every forwarded address must pass too, or a load balancer in an allowed network would
         // admit everybody. If a position has no address, the variable keeps one that has already passed.
-        let forwarded = (1..=FORWARDED_MAX).map(|position| format!("req.hdr_ip(x-forwarded-for,{position})"));
-        for address in std::iter::once("src".to_owned()).chain(forwarded) {
-            writeln!(text, "    http-request set-var(txn.client) {address}")?;
-            for condition in &conditions {
-                writeln!(text, "{FORBID} if {condition}")?;
-            }
+        for position in 1..=FORWARDED_MAX {
+            writeln!(text, "{SET_CLIENT} req.hdr_ip(x-forwarded-for,{position})")?;
+            forbid(text)?;
         }
         Ok(())
     }

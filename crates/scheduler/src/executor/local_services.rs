@@ -5,11 +5,9 @@ use std::time::Duration;
 
 use corediscover_catalog::schedule::services::LocalService;
 use corediscover_client::{AgentService, Client};
-use corediscover_registration::service::META_CONTAINER;
+use corediscover_registration::service::{META_CONTAINER, WITHDRAWAL_REASON};
 use tokio::time::timeout;
 
-/// Identifies the maintenance checks that the executor may remove.
-const REASON: &str = "the scheduler is stopping the unit";
 /// A hanging agent must not delay the stopping of exclusive units.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -23,7 +21,7 @@ pub(super) async fn read(client: &Client) -> anyhow::Result<Vec<LocalService>> {
         LocalService {
             // The output is left out, because each change of it would be written to the log.
             failing: failing().next().map(|check| format!("the check {} is {}", check.id, check.status)),
-            withdrawn: failing().any(|check| check.notes == REASON),
+            withdrawn: failing().any(|check| check.notes == WITHDRAWAL_REASON),
             source: service.meta.remove(META_CONTAINER).unwrap_or_default(),
             id: service.id,
             name: service.name,
@@ -40,7 +38,7 @@ pub(super) async fn withdraw(
 ) -> anyhow::Result<()> {
     let all = async {
         for service in services.iter().filter(|service| service.withdrawn != ids.contains(&service.id)) {
-            match client.service_maintenance(&service.id, !service.withdrawn, REASON).await {
+            match client.service_maintenance(&service.id, !service.withdrawn, WITHDRAWAL_REASON).await {
                 // The registrator has removed the service meanwhile.
                 Err(error) if error.code() == Some(404) => {}
                 result => result?,

@@ -114,6 +114,7 @@ fn scenario(network: &Network, machines: &[Machine; 3], scope: Scope) {
     shop.project.run("fleetctl grace 30s");
     assert_has(&shop.project.deploy(&compose(1)), "a client appears as 192.0.0.8");
     shop.clients_never_look_like_insiders(network);
+    shop.proxies_follow_the_documented_settings(network);
     shop.names_resolve_alike_on_every_machine();
 
     let orders = Orders::start(machines);
@@ -211,6 +212,8 @@ impl Shop<'_> {
         assert_ne!(victim.name, home.name, "the scheduler prefers the machines with fewer units");
         victim.power_off();
         let url = |page: &str| format!("http://{}/cgi-bin/{page}", home.address);
+        // This client's first packets go to the dead machine, and it never opens a second connection.
+        home.run(&["docker", "exec", DATABASE, "wget", "-qO-", "http://api:8000/cgi-bin/headers"]);
         until_ok(TIMEOUT, || curl(&["--max-time", "3", &url("headers")]));
         assert_eq!(
             curl(&["--data-binary", &format!("{number}\n"), &url("order")]).unwrap(),

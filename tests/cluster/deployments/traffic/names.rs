@@ -10,6 +10,7 @@ use crate::deployments::assert_has;
 use crate::deployments::project::{container_of, inspect};
 use crate::host::Host as _;
 use crate::machines::{Machine, Network, TIMEOUT};
+use crate::manual;
 use crate::wait::until_ok;
 
 impl Shop<'_> {
@@ -59,6 +60,11 @@ impl Shop<'_> {
             );
         }
         curl(&[&format!("http://{}/resolved/", home.address)]).unwrap();
+        assert_has(&home.shell("corediscover explain shop-db-1"), database);
+        let commands: [String; 2] = manual::lines("Stable addresses");
+        for command in commands {
+            assert_has(&home.shell(&command), &stable[0]);
+        }
     }
 
     pub(super) fn clients_never_look_like_insiders(&self, network: &Network) {
@@ -77,6 +83,26 @@ impl Shop<'_> {
             machine.shell("sysctl net.ipv6.conf.lo.disable_ipv6=0");
             assert_eq!(machine.shell("curl -fsS http://[::1]:8081/"), OUTSIDE_CLIENT.to_string());
         }
+    }
+
+    pub(super) fn proxies_follow_the_documented_settings(&self, network: &Network) {
+        let ([trust], [ipv6]) = (manual::lines("Client addresses"), manual::lines("IPv6"));
+        let machine = &self.machines[0];
+        let until_ipv6_status_is = |wanted: &str| {
+            let request = "curl -s -o /dev/null -w '%{http_code}' http://[::1]:8081/ || true";
+            machine.shell_until(request, &|status| status == wanted);
+        };
+        machine.shell("corediscover kv delete service/haproxy/ipv6");
+        until_ipv6_status_is("000");
+        machine.shell(&ipv6);
+        until_ipv6_status_is("200");
+
+        machine.shell(&trust.replace("198.51.100.0/24", &network.host()));
+        let url = format!("http://{}/cgi-bin/headers", machine.address);
+        until_ok(TIMEOUT, || match curl(&["-HX-Forwarded-For: 192.0.2.1", &url]) {
+            Ok(headers) if headers.ends_with(", 192.0.2.1") => Ok(()),
+            other => Err(format!("the service gets {other:?}")),
+        });
     }
 
     pub(super) fn hostname_is_stable_and_a_pending_healthcheck_delays_nothing(&self) {

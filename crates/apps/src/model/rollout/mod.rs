@@ -30,8 +30,9 @@ const PATIENCE: Duration = Duration::from_secs(8);
 /// Many programs crash until their database accepts connections.
 const PATIENCE_WITH_NEW_DEPENDENCIES: Duration = Duration::from_secs(45);
 
-/// No service has such a name.
+// No service has such a name.
 const STOPPING_LANE: &str = "(stopping)";
+const REMAINING_LANE: &str = "(remaining)";
 
 /// A change to the table.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,7 +67,7 @@ enum Stage {
     Main,
     /// Checks that the later steps have not broken a replica that was healthy.
     Verification,
-    /// Removes the other services, which old replicas may use until the end.
+    /// Removes the other services and replicas that old replicas may use until the end.
     Last,
 }
 
@@ -146,7 +147,13 @@ impl Rollout {
             patience: PATIENCE_WITH_NEW_DEPENDENCIES,
             ..Lane::default()
         };
-        Self::with_lanes(lanes.chain([(String::new(), verification)]).collect(), pending.collect(), timeout)
+        let mut lanes: BTreeMap<String, Lane> = lanes.chain([(String::new(), verification)]).collect();
+        let remaining = steps::remaining(plan, lanes.values().flat_map(|lane| &lane.steps));
+        if !remaining.is_empty() {
+            let lane = Lane { steps: [Step::Stop(remaining)].into(), stage: Stage::Last, ..Lane::default() };
+            lanes.insert(REMAINING_LANE.to_owned(), lane);
+        }
+        Self::with_lanes(lanes, pending.collect(), timeout)
             .after_stopping(&target.application, &snapshot.overview)
     }
 
@@ -274,7 +281,7 @@ impl Rollout {
                 continue;
             };
             let orders = self.orders(&step.clone(), overview);
-            self.touched.extend((!orders.is_empty()).then(|| name.clone()));
+            self.touched.extend((!orders.is_empty() && name != REMAINING_LANE).then(|| name.clone()));
             turn.orders.extend(orders);
             self.lanes.entry(name).or_default().began = Some(now);
         }

@@ -1,15 +1,16 @@
 //! Orders the changes of one service.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use corediscover_catalog::schedule::application::UnitName;
 use corediscover_scheduler::model::progress::{Progress, progress};
 
-use crate::model::plan::{ServicePlan, Wanted};
+use crate::model::plan::{Plan, ServicePlan, Wanted};
 use crate::model::record::{Condition, ServiceState};
 use crate::model::snapshot::Snapshot;
 use crate::model::target::{Service, Target};
 use crate::model::translate::DATA_DIRECTORY;
+use crate::model::unit::Description;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Step {
@@ -34,6 +35,23 @@ fn names<'a>(replicas: impl IntoIterator<Item = &'a Wanted>) -> Vec<String> {
     replicas.into_iter().map(|wanted| wanted.unit.name.clone()).collect()
 }
 
+/// The clients of a replica without a stable address may keep its own address until they are replaced too. There may
+/// be no room for both versions of a service that reserves memory.
+fn stays_until_the_end(old: &Description, new: &Description) -> bool {
+    new.has_stable_addresses && !old.has_stable_addresses && new.rules.memory.is_none()
+}
+
+/// The old replicas that the steps of their services leave running.
+pub(super) fn remaining<'a>(plan: &Plan, steps: impl Iterator<Item = &'a Step>) -> Vec<String> {
+    let mut units: BTreeSet<&String> = plan.services.values().flat_map(|part| &part.obsolete).collect();
+    for step in steps {
+        if let Step::Stop(stopped) = step {
+            units.retain(|unit| !stopped.contains(unit));
+        }
+    }
+    units.into_iter().cloned().collect()
+}
+
 pub(super) fn of_service(
     part: &ServicePlan,
     service: Option<&Service>,
@@ -56,6 +74,7 @@ pub(super) fn of_service(
             || (old.is_in_place && old.shares_data());
         is_in_the_way || old.is_job || progress(overview, unit, None, true) != Progress::Done
     });
+    serving.retain(|unit| !stays_until_the_end(&snapshot.descriptions[unit], description));
     let size = if state.parallelism == 0 { usize::MAX } else { state.parallelism as usize };
     let (replaced, others): (Vec<&Wanted>, Vec<&Wanted>) = part
         .replicas

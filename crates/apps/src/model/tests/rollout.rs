@@ -144,3 +144,16 @@ fn a_removed_service_without_data_stops_last() {
         roll_out(&target(json!({"www": {"image": "web"}})), &deployed(&web("web", 1, 1)), Health::Ready);
     assert_eq!(run.events, ["start www", "ready www", "stop web"]);
 }
+
+#[test]
+fn replicas_without_stable_addresses_stay_until_their_clients_are_replaced() {
+    let shop = |mode: &str| {
+        let networks = json!({"default": null});
+        target(json!({
+            "api": {"image": "api", "networks": networks, "deploy": {"endpoint_mode": mode}},
+            "web": {"image": format!("web:{mode}"), "networks": networks, "depends_on": after("api", "service_started")},
+        }))
+    };
+    let run = roll_out(&shop("vip"), &deployed(&shop("dnsrr")), Health::Ready);
+    assert_eq!(run.events, ["start api", "ready api", "start web", "ready web", "stop web", "stop api"]);
+}

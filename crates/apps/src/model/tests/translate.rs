@@ -92,6 +92,9 @@ fn values_that_act_differently_than_in_compose_get_a_note() {
         (json!({"image": "a", "depends_on": {"db": {"restart": true}}}), "depends_on.db.restart"),
         (json!({"image": "a", "ports": [{"target": 80, "published": "8000-8010", "mode": "host"}]}), "ports"),
         (json!({"image": "a", "network_mode": "host"}), "network_mode"),
+        (json!({"image": "a", "x-drian": "2m"}), "x-drian"),
+        (json!({"image": "a", "x-allow": ["::1"]}), "x-allow"),
+        (json!({"image": "a", "deploy": {"x-drain": "2m"}}), "deploy.x-drain"),
         (binding("/tmp/db", false), "volumes"),
         (binding("/srv/media", true), "volumes"),
     ] {
@@ -122,6 +125,18 @@ fn options_of_routes_and_ports_become_tags() {
         assert!(text.lines().any(|found| found == line), "{line} is missing in {text}");
     }
     assert!(!text.contains("urlprefix-a.test/admin\n"), "{text}");
+}
+
+#[test]
+fn dependency_without_a_healthcheck_gets_a_note() {
+    for (healthcheck, count) in [(json!(null), 1), (json!({"test": ["CMD", "true"]}), 0)] {
+        let project = project(json!({
+            "api": {"image": "api", "networks": {"default": null}, "healthcheck": healthcheck},
+            "web": {"image": "web", "networks": {"default": null}, "depends_on": {"api": {}}},
+        }));
+        let notes = translate(&project, &Inputs::default()).unwrap().notes;
+        assert_eq!(notes.iter().filter(|note| note.contains(".healthcheck: ")).count(), count, "{notes:?}");
+    }
 }
 
 #[test]

@@ -33,6 +33,7 @@ impl Builder<'_> {
             && !description.is_job
             && self.service["x-restart-unhealthy"].as_bool().unwrap_or(by_default);
         self.description.drain_seconds = self.drain_seconds()?;
+        self.note_unchecked_start();
         let restart_seconds =
             nanoseconds(&policy["delay"]).map_or(2, |time| time.unsigned_abs() / NANOSECONDS_PER_SECOND);
         Ok(Supervision {
@@ -40,6 +41,23 @@ impl Builder<'_> {
             restart_seconds: restart_seconds.max(1),
             stop_seconds: self.stop_seconds(),
         })
+    }
+
+    /// An update replaces a serving replica with one that may not be listening yet.
+    fn note_unchecked_start(&mut self) {
+        let is_checked = !is_unset(&self.service["healthcheck"])
+            || self.registration.endpoints.iter().any(|endpoint| endpoint.is_checked);
+        let has_clients = self.project.services().any(|(_, other)| !other["depends_on"][self.name].is_null());
+        if self.description.has_stable_addresses
+            && !self.description.is_in_place
+            && has_clients
+            && !is_checked
+        {
+            self.note(
+                "healthcheck",
+                "without one here or in the image, a new replica gets requests before it is ready",
+            );
+        }
     }
 
     fn drain_seconds(&mut self) -> Result<u64, Problem> {
