@@ -49,10 +49,10 @@ impl Machine {
         output.expect_success("turning on IPv6 for the proxy").map(drop)
     }
 
-    /// Adds a drop-in to each of these units that an earlier release has written. Returns the units that have changed.
-    pub(crate) fn upgrade_units(&self, installed: &[&str]) -> anyhow::Result<Vec<&'static str>> {
+    /// Adds a drop-in to the units that an earlier release has written. Returns the units that have changed.
+    pub(crate) fn upgrade_units(&self) -> anyhow::Result<Vec<&'static str>> {
         let mut changed = Vec::new();
-        for upgrade in UPGRADES.iter().filter(|upgrade| installed.contains(&upgrade.unit)) {
+        for upgrade in UPGRADES {
             let unit = format!("{SYSTEM}/{}", upgrade.unit);
             // grep exits with 2 if the file is missing, as the units of a package are here.
             if self.run_as_root(&["grep", "-q", upgrade.marker, &unit], &[])?.code != 1 {

@@ -127,10 +127,18 @@ impl Shop<'_> {
         // The units of release 0.4 would neither let the resolver listen, nor let HAProxy outlive the proxy.
         self.machine.shell("corediscover network status --wait 4m");
         self.machine.shell_until("ss -lnup 'sport = 53'", &|sockets| sockets.contains("169.254.53.1%"));
+        assert_has(&self.machine.shell("systemctl cat corediscover-network"), "CAP_NET_BIND_SERVICE");
+        let until_proxy_logs = |text: &str| {
+            let log = "journalctl _SYSTEMD_INVOCATION_ID=$(systemctl show --value -p InvocationID corediscover-proxy)";
+            self.machine.shell_until(log, &|log| log.contains(text));
+        };
         self.machine.shell_until(
-            "systemctl restart corediscover-proxy && journalctl -u corediscover-proxy",
-            &|log| log.contains("still serves"),
+            "[ /proc/$(systemctl show --value -p MainPID corediscover-proxy)/exe -ef /opt/bin/corediscover ]",
+            &|_| true,
         );
+        until_proxy_logs("HAProxy serves");
+        self.machine.shell("systemctl restart corediscover-proxy");
+        until_proxy_logs("HAProxy still serves");
 
         assert_has(&self.project.deploy(&compose("db")), "keeps its container");
         self.check("the deployment with the new release");

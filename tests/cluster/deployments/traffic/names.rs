@@ -13,6 +13,11 @@ use crate::machines::{Machine, Network, TIMEOUT};
 use crate::manual;
 use crate::wait::until_ok;
 
+/// The tests' shell belongs to root, and the sudo of Debian unstable does not search /usr/local/bin.
+fn without_sudo(command: &str) -> &str {
+    command.trim_start_matches("sudo ")
+}
+
 impl Shop<'_> {
     /// Returns the machine, the name and the address of each of a service's containers.
     fn containers(&self, service: &str) -> Vec<(&Machine, String, String)> {
@@ -63,7 +68,7 @@ impl Shop<'_> {
         assert_has(&home.shell("corediscover explain shop-db-1"), database);
         let commands: [String; 2] = manual::lines("Stable addresses");
         for command in commands {
-            assert_has(&home.shell(&command), &stable[0]);
+            assert_has(&home.shell(without_sudo(&command)), &stable[0]);
         }
     }
 
@@ -94,10 +99,10 @@ impl Shop<'_> {
         };
         machine.shell("corediscover kv delete service/haproxy/ipv6");
         until_ipv6_status_is("000");
-        machine.shell(&ipv6);
+        machine.shell(without_sudo(&ipv6));
         until_ipv6_status_is("200");
 
-        machine.shell(&trust.replace("198.51.100.0/24", &network.host()));
+        machine.shell(&without_sudo(&trust).replace("198.51.100.0/24", &network.host()));
         let url = format!("http://{}/cgi-bin/headers", machine.address);
         until_ok(TIMEOUT, || match curl(&["-HX-Forwarded-For: 192.0.2.1", &url]) {
             Ok(headers) if headers.ends_with(", 192.0.2.1") => Ok(()),

@@ -118,9 +118,8 @@ pub fn translate(project: &Project, inputs: &Inputs) -> Result<Translation, Vec<
                 VolumeSettings::of_request(request),
             );
         }
-        notes.append(&mut builder.notes);
         let name = builder.name.to_owned();
-        match builder.finish() {
+        match builder.finish(&mut notes) {
             Ok(translated) => drop(services.insert(name, translated)),
             Err(problem) => problems.push(problem),
         }
@@ -269,7 +268,7 @@ impl<'a> Builder<'a> {
         }
     }
 
-    fn finish(mut self) -> Result<Translated, Problem> {
+    fn finish(mut self, notes: &mut Vec<String>) -> Result<Translated, Problem> {
         if !image::is_valid(&self.description.image.source) {
             return Err(self.problem(
                 "image",
@@ -279,6 +278,7 @@ impl<'a> Builder<'a> {
         }
         self.keep_host_name();
         let supervision = self.supervise()?;
+        notes.append(&mut self.notes);
         let label = serde_json::json!(self.registration).to_string();
         self.container.create["Labels"][LABEL] = label.into();
         self.container.create["Image"] = self.description.image.reference.clone().into();
