@@ -1,7 +1,10 @@
 //! Lets a container finish its requests before it gets its stop signal. The executor has already withdrawn it.
 
+use std::fs::File;
+use std::os::fd::AsRawFd as _;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use corediscover_host::console::Console;
 use corediscover_host::hint::causes;
 use corediscover_host::program;
@@ -13,7 +16,10 @@ use crate::model::connections::Drain;
 use crate::model::unit::Description;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-const LIST_TIMEOUT: Duration = Duration::from_secs(5);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
+const LIST_SOCKETS: &str = "ss --no-header --tcp --all --numeric --info";
+/// The unit's own `PATH` lacks the directories of the administrator's programs.
+const PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 pub(super) async fn drain(
     unit: &str,
@@ -27,7 +33,7 @@ pub(super) async fn drain(
     if seconds == 0 || matches!(check, Some(Check::Unhealthy { .. })) {
         return;
     }
-    match timeout(Duration::from_secs(seconds), until_idle(process, Drain::new(description))).await {
+    match timeout(Duration::from_secs(seconds), finish_requests(process, description)).await {
         Ok(Err(error)) if process.is_alive() => {
             console.note(&format!("warning: cannot wait for the container's requests: {}", causes(&error)));
         }
@@ -38,11 +44,37 @@ pub(super) async fn drain(
     }
 }
 
-async fn until_idle(process: &MainProcess, mut drain: Drain) -> anyhow::Result<()> {
-    let namespace = format!("--net=/proc/{}/ns/net", process.id);
-    let arguments = [&namespace, "ss", "--no-header", "--tcp", "--all", "--numeric", "--info"];
-    while process.is_alive() && drain.is_busy(&program::run("nsenter", &arguments, LIST_TIMEOUT).await?) {
+async fn finish_requests(process: &MainProcess, description: &Description) -> anyhow::Result<()> {
+    // The check follows the opening, so the namespace cannot be that of a later process with the same id.
+    let file =
+        File::open(format!("/proc/{}/ns/net", process.id)).context("cannot open its network namespace")?;
+    anyhow::ensure!(process.is_alive(), "it has exited");
+    let namespace = format!("--net=/proc/{}/fd/{}", std::process::id(), file.as_raw_fd());
+    let mut drain = Drain::new(description);
+    until_idle(process, &namespace, &mut drain).await?;
+    if description.is_in_place || description.networks.is_empty() || description.tags.is_empty() {
+        return Ok(());
+    }
+    // A busy proxy may not know of the withdrawal yet. If it is refused, it tries another replica, but it cannot repeat
+    // a request that the stop signal has cut. The rules end with the container's namespace.
+    for port in description.tags.keys() {
+        let rule = format!(
+            "iptables -w -I INPUT ! -i lo -p tcp --syn --dport {port} -j REJECT --reject-with tcp-reset"
+        );
+        run_in(&namespace, &rule).await?;
+    }
+    until_idle(process, &namespace, &mut drain).await
+}
+
+async fn until_idle(process: &MainProcess, namespace: &str, drain: &mut Drain) -> anyhow::Result<()> {
+    while process.is_alive() && drain.is_busy(&run_in(namespace, LIST_SOCKETS).await?) {
         sleep(POLL_INTERVAL).await;
     }
     Ok(())
+}
+
+/// `namespace` is an option of nsenter. No word of `command` has a space.
+async fn run_in(namespace: &str, command: &str) -> anyhow::Result<String> {
+    let arguments: Vec<&str> = [namespace, "env", PATH].into_iter().chain(command.split(' ')).collect();
+    program::run("nsenter", &arguments, COMMAND_TIMEOUT).await
 }

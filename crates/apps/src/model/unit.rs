@@ -107,6 +107,8 @@ impl Description {
             lines
                 .extend((*restart == "on-failure").then(|| format!("RestartForceExitStatus={EXIT_STOPPED}")));
         }
+        // systemd's SIGTERM would otherwise also reach the programs that the main process starts in order to drain.
+        lines.extend((self.drain_seconds > 0).then(|| "KillMode=mixed".to_owned()));
         let timeout = if self.rules.exclusive {
             STOP_TIMEOUT.as_secs()
         } else {

@@ -20,6 +20,7 @@ SystemCallFilter=capset";
 const NETWORK_SETTINGS: &str = "\
 CapabilityBoundingSet=CAP_NET_BIND_SERVICE
 FileDescriptorStoreMax=256
+KillMode=mixed
 NotifyAccess=exec
 ExecStopPost=-/bin/sh -c 'test \"$$SERVICE_RESULT\" = success || exec systemd-notify FDSTOREREMOVE=1 FDNAME=resolver'
 [Unit]

@@ -133,6 +133,10 @@ fn scenario(network: &Network, machines: &[Machine; 3], scope: Scope) {
     shop.project.run("corediscover app scale api=1");
     orders.assert_none_failed("scaling");
     let sent = orders.finish();
+    for machine in machines {
+        let log = machine.shell("journalctl -u 'app.*' -o cat");
+        assert!(!log.contains("cannot wait for the container's requests"), "{log}");
+    }
     shop.site_outlives_the_machine_of_api(sent);
 
     let stored = machines[1].run(&["docker", "exec", DATABASE, "redis-cli", "lrange", "orders", "0", "-1"]);
