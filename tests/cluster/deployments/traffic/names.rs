@@ -126,14 +126,16 @@ services:
         let home = &self.machines[1];
         self.project.workstation.write("wiki.yaml", &file);
         self.project.run("corediscover deploy -f wiki.yaml");
-        let resolve = |name| home.run(&["docker", "exec", "app.wiki.client.1", "probe", "resolve", name]);
+        let [client, pages] =
+            ["client", "pages"].map(|service| home.shell(&format!("docker ps -qf name=app.wiki.{service}")));
+        let resolve = |name| home.run(&["docker", "exec", &client, "probe", "resolve", name]);
         assert_eq!(resolve("primary"), resolve("pages"));
         assert_ne!(resolve("primary"), resolve("tasks.pages"));
 
         // The restarted container has no result of its healthcheck for a long time.
-        home.shell("docker exec app.wiki.pages.1 sh -c '>/tmp/sick' && docker kill app.wiki.pages.1");
+        home.shell(&format!("docker exec {pages} sh -c '>/tmp/sick' && docker kill {pages}"));
         until_ok(TIMEOUT, || curl(&[&format!("http://{}:8082/cgi-bin/headers", self.machines[0].address)]));
-        assert_eq!(inspect(home, "app.wiki.pages.1", "State.Health.Status"), "starting");
+        assert_eq!(inspect(home, &pages, "State.Health.Status"), "starting");
         self.project.run("corediscover app rm wiki");
     }
 
