@@ -18,8 +18,8 @@ use corediscover_host::hint;
 use parking_lot::Mutex;
 use ring::digest::{SHA512, digest};
 
-/// Maximum file size in bytes, about ten times the size of our binary.
-const PROGRAM_BYTES_MAX: u64 = 256 << 20;
+/// Maximum file size in bytes, about twice the size of an unoptimised build, which must be able to serve itself.
+const PROGRAM_BYTES_MAX: u64 = 512 << 20;
 /// Maximum number of attempts to read a file that keeps changing.
 const READS_MAX: usize = 3;
 
