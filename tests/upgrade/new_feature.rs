@@ -1,7 +1,7 @@
 //! Tests that a feature of a new protocol version stays disabled while any server runs the old release, and
 //! is enabled once none does. After its first use, the old release rejects the servers' data. The feature is
-//! network coordinates for upgrades from release 0.1, the cluster's ACL policy for upgrades from 0.2, and pinned
-//! units and attachments for upgrades from 0.3. Release 0.4 has the current protocol version.
+//! network coordinates for upgrades from release 0.1, the cluster's ACL policy for upgrades from 0.2, pinned
+//! units and attachments for upgrades from 0.3, and the table of applications for upgrades from 0.4.
 
 use serde_json::json;
 
@@ -116,8 +116,9 @@ fn features_are_available_once_all_servers_support_them_even_with_old_clients() 
     match (Release::Old.protocol(), Release::New.protocol()) {
         (1, 2..) => with_an_old_client(coordinates_wait_for_the_last_old_server),
         (2, 3..) => with_an_old_client(acls::acl_policy_waits_for_the_last_old_server),
-        (8, 9..=13) => secure_cluster::pins_wait_for_the_last_old_server(),
-        (13, 13) => secure_cluster::features_work_in_a_mixed_cluster(),
+        (8, 9..=14) => secure_cluster::pins_wait_for_the_last_old_server(),
+        (13, 14) => secure_cluster::routes_of_applications_wait_for_the_last_old_server(),
+        (14, 14) => secure_cluster::features_work_in_a_mixed_cluster(),
         (old, new) => panic!(
             "there is no scenario for an upgrade from protocol {old} to {new}; add one here, in which a feature \
              that the old release lacks waits for the last old server"

@@ -2,8 +2,9 @@
 //! on every machine at every stage, also after a rollback.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
+use corediscover_host::files::{MODE_PUBLIC, write_atomic};
 use openssl::x509::X509;
 use serde_json::{Value, json};
 
@@ -45,6 +46,33 @@ pub(crate) fn pins_wait_for_the_last_old_server() {
         exchange(&mut cluster, &load, number, Release::New);
     }
     operator.enable_pins(&cluster.machines[0]);
+    operator.use_features(&cluster, "switched");
+    assert_data_is_refused(&mut cluster, &load, 1);
+    assert_keys(&cluster, &load.end());
+}
+
+/// The scenario of [`crate::new_feature`] for an upgrade from release 0.4.
+pub(crate) fn routes_of_applications_wait_for_the_last_old_server() {
+    let mut cluster = Cluster::formed(1, Release::Old, &FLAGS);
+    let mut operator = Operator::secure(&cluster);
+    let load = Load::on(&cluster);
+    upgrade_and_roll_back(&mut cluster, &load, &mut operator, Operator::enable_pins);
+
+    for number in [0, 1] {
+        exchange(&mut cluster, &load, number, Release::New);
+    }
+    transfer_leadership(&cluster, 0, &operator.root);
+    operator.define_application(&cluster.machines[0]);
+    // The old release would refuse the data if the leader had already written the table.
+    for release in [Release::Old, Release::New] {
+        exchange(&mut cluster, &load, 1, release);
+    }
+    assert!(!operator.sees_route(&cluster.machines[0]));
+
+    exchange(&mut cluster, &load, 2, Release::New);
+    eventually(TIMEOUT, "the application has its route", || {
+        operator.sees_route(&cluster.machines[1]).then_some(())
+    });
     operator.use_features(&cluster, "switched");
     assert_data_is_refused(&mut cluster, &load, 1);
     assert_keys(&cluster, &load.end());
@@ -152,7 +180,12 @@ impl Operator {
             let leaf = certificate(&call(machine, &self.root, "GET", &path, &Value::Null)["CertPEM"]);
             assert!(leaf.verify(&self.ca.public_key().unwrap()).unwrap(), "{name}: another CA has signed");
             self.log_in(machine);
-            self.submit(machine, cluster.release(number), &format!("{name}.service"));
+            self.submit(
+                machine,
+                cluster.release(number),
+                &format!("{name}.service"),
+                &fixture("hello.service"),
+            );
         }
         for machine in &cluster.machines {
             self.assert_nothing_is_lost(machine, stage);
@@ -161,6 +194,19 @@ impl Operator {
 
     fn enable_pins(&self, machine: &Machine) {
         call(machine, &self.root, "PUT", CHANGES, &json!(["EnablePins", "Extend"]));
+    }
+
+    /// Stores a service that has a route, and is scaled to zero.
+    fn define_application(&mut self, machine: &Machine) {
+        let text = "[Service]\nExecStart=/bin/true\n[X-Application]\nTag=80 urlprefix-shop.test/\n";
+        self.submit(machine, Release::New, "app.shop.web@v1.service", text);
+        let revision = json!({"Outcome": "succeeded", "Services": {"web": {"Version": "v1", "Replicas": 0}}});
+        call(machine, &self.root, "PUT", "/v1/kv/corediscover/apps/shop", &json!({"Revisions": [revision]}));
+    }
+
+    fn sees_route(&self, machine: &Machine) -> bool {
+        !call(machine, &self.root, "GET", "/v1/network/routes", &Value::Null)["Services"]["shop-web"]
+            .is_null()
     }
 
     fn assert_is_refused(&self, machine: &Machine, change: &str) {
@@ -183,8 +229,8 @@ impl Operator {
     }
 
     /// Signs and submits a unit with the command of the machine's own release.
-    fn submit(&mut self, machine: &Machine, release: Release, name: &str) {
-        fs::copy(fixture_path("hello.service"), self.dir.path().join(name)).unwrap();
+    fn submit(&mut self, machine: &Machine, release: Release, name: &str, text: &str) {
+        write_atomic(&self.dir.path().join(name), text.as_bytes(), MODE_PUBLIC).unwrap();
         let mut command = bare_command(release.program().to_str().unwrap());
         command.args(["fleet", "submit", "--signing-key", "signer", name]).current_dir(self.dir.path());
         command
@@ -201,7 +247,7 @@ impl Operator {
         });
         let path = format!("/v1/scheduler/units?name={name}");
         let unit = call(machine, &self.root, "GET", &path, &Value::Null)[0].take();
-        assert_eq!(unit["Text"], fixture("hello.service"), "{name}");
+        assert_eq!(unit["Text"], text, "{name}");
         assert!(unit["Signature"].as_str().unwrap().contains("SSH SIGNATURE"), "{unit}");
         self.units.push(unit);
     }
@@ -221,12 +267,8 @@ impl Operator {
     }
 }
 
-fn fixture_path(name: &str) -> PathBuf {
-    Path::new(FIXTURES).join(name)
-}
-
 fn fixture(name: &str) -> String {
-    fs::read_to_string(fixture_path(name)).unwrap()
+    fs::read_to_string(Path::new(FIXTURES).join(name)).unwrap()
 }
 
 fn certificate(pem: &Value) -> X509 {

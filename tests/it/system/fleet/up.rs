@@ -412,7 +412,10 @@ fn new_binary_is_installed_everywhere_and_agents_restart_sequentially() {
     // The next run resumes the interrupted upgrade.
     let (code, again, stderr) = site.up(3, &["--binary", &other]);
     assert_eq!((code, again), (0, stdout), "{stderr}");
-    assert_eq!(stderr.matches(": nothing to change\n").count(), 3, "{stderr}");
+    assert_eq!(stderr.matches(": nothing to change\n").count(), 2, "{stderr}");
+    // The simulated proxy's unit looks like that of an earlier release.
+    let drop_in = site.machines[0].read("system/corediscover-proxy.service.d/corediscover-upgrade.conf");
+    assert!(drop_in.contains("KillMode=process"), "{drop_in}");
     let restarted: Vec<&str> = stderr.lines().filter(|line| line.ends_with(": restarted")).collect();
     assert_eq!(restarted, ["10.77.0.1: restarted", "10.77.0.2: restarted", "10.77.0.3: restarted"]);
     let log = site.machines[0].read("lib/systemctl.log");
