@@ -74,7 +74,7 @@ pub(super) struct Machine {
 /// A running agent.
 pub(super) struct Process {
     pub(super) number: u64,
-    spawner: Spawner,
+    pub(super) spawner: Spawner,
     supervisor: AbortHandle,
     /// Cancelled when the process exits. Pending requests then get no response.
     pub(super) gone: CancellationToken,
@@ -82,7 +82,7 @@ pub(super) struct Process {
     pub(super) leave: CancellationToken,
     /// The exit reason, if the process exited by itself.
     pub(super) ended: watch::Receiver<Option<String>>,
-    running: RunningNode,
+    pub(super) running: RunningNode,
     encryption: Encryption,
     pub(super) consensus: Arc<dyn Consensus>,
     pub(super) replica: Arc<Replica>,

@@ -238,6 +238,8 @@ impl World {
                 consensus: process.consensus.clone(),
                 gone: process.gone.clone(),
                 replica: process.replica.clone(),
+                state: process.running.state.clone(),
+                spawner: process.spawner.clone(),
             })
         });
         self.users.set_access(access.collect());

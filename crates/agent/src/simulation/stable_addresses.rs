@@ -23,6 +23,8 @@ use parking_lot::Mutex;
 use super::plan::Step;
 use super::workload::{Access, Users};
 use super::{Clusters, in_world};
+use crate::tasks::leader::ApplicationsTask;
+use crate::tasks::leadership::agent_leads;
 
 /// Four blocks have six stable addresses, so they are reused often.
 const MACHINES: u32 = 4;
@@ -57,8 +59,9 @@ impl Operator {
                 "[Service]\nExecStart=/bin/true\n[X-Application]\nName={DEFAULT_NETWORK} web\nStableAddresses=true\n"
             );
             let unit = Arc::new(SignedUnit { name: name.clone(), text, version: 1, ..SignedUnit::default() });
-            let put =
+            let mut put =
                 Change::Put(Box::new(Submission { unit, desired: Phase::Launched, ..Submission::default() }));
+            put.prepare().unwrap();
             if self.change(put).await {
                 self.hold(&application).await;
             }
@@ -110,6 +113,23 @@ impl Operator {
     }
 }
 
+/// Starts the leader's task in each new process, because the simulated agents have only the tasks of the cluster itself.
+async fn start_tasks(users: Users, mut rng: Chance) {
+    let mut started = BTreeSet::new();
+    while users.are_at_work() {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        let Some(agent) = users.pick(&mut rng).filter(|agent| started.insert(agent.process)) else {
+            continue;
+        };
+        let task = ApplicationsTask { replica: agent.replica.clone(), consensus: agent.consensus.clone() };
+        let start = async {
+            let leading = agent_leads(agent.state.clone(), &agent.spawner);
+            agent.spawner.start_cancellable("applications", task.run(leading));
+        };
+        agent.within(start).await;
+    }
+}
+
 /// The first machine that joins sets up the network.
 fn join() -> TableCommand {
     let settings = Settings { max_machines: MACHINES, ..Settings::default() };
@@ -149,6 +169,7 @@ impl Histories for Allocation {
 fn play(seed: u64, steps: &[Step], story: Option<&mut Vec<String>>) -> (u64, u32) {
     let ledger = Arc::<Mutex<Ledger>>::default();
     let hash = in_world(seed, async |world| {
+        running::spawn(start_tasks(world.users.clone(), Chance::new(seed)));
         for number in 0..OPERATORS {
             let rng = Chance::new(seed.rotate_left(13) ^ (number << 40));
             running::spawn(

@@ -18,14 +18,17 @@ use corediscover_catalog::state::{
     ServerQuery, Service,
 };
 use corediscover_host::simulation::running;
+use corediscover_host::tasks::Spawner;
 use histories::chance::Chance;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::cluster_history::ClusterHistory;
 use super::oracle::Oracle;
+use crate::AgentState;
 use crate::role::Roles;
 
 /// The KV keys in use. There are few, so that writers conflict.
@@ -100,6 +103,8 @@ pub(super) struct Access {
     pub(super) consensus: Arc<dyn Consensus>,
     pub(super) gone: CancellationToken,
     pub(super) replica: Arc<Replica>,
+    pub(super) state: watch::Receiver<AgentState>,
+    pub(super) spawner: Spawner,
 }
 
 impl Access {
