@@ -56,6 +56,10 @@ impl<'a> Socket<'a> {
         ip(self.peer).is_some_and(|peer: IpAddr| !peer.is_loopback())
     }
 
+    fn is_opening(&self) -> bool {
+        self.state == "SYN-RECV"
+    }
+
     fn owes_response(&self) -> bool {
         let is_unanswered = self.value("data_segs_out") == 0 || self.value("lastrcv") < self.value("lastsnd");
         self.state == "ESTAB" && self.value("data_segs_in") > 0 && is_unanswered
@@ -112,9 +116,9 @@ impl Drain {
             socket.port().is_some_and(|port| ports.contains(&port)) && socket.is_from_outside()
         });
         if !self.is_in_place {
-            return connections
-                .iter()
-                .any(|socket| socket.owes_response() || socket.is_sending() || socket.may_be_active());
+            return connections.iter().any(|socket| {
+                socket.is_opening() || socket.owes_response() || socket.is_sending() || socket.may_be_active()
+            });
         }
         connections
             .retain(|socket| socket.is_sending() || socket.value("lastrcv") < self.age_max_milliseconds);
@@ -159,6 +163,7 @@ mod tests {
             (CLIENT, "data_segs_out:1 data_segs_in:2 lastsnd:9000 lastrcv:8000 lastack:8000", true),
             (CLIENT, "data_segs_out:1 data_segs_in:2 lastsnd:9000 lastrcv:9000 lastack:9000", true),
             (CLIENT, "data_segs_out:5 data_segs_in:1 lastsnd:900 lastrcv:9000 lastack:900", true),
+            ("SYN-RECV 0 0 10.0.0.2:80 10.0.0.1:4000", "", true),
             ("FIN-WAIT-1 0 900 10.0.0.2:80 10.0.0.1:4000", "", true),
             (CLIENT, "data_segs_out:2 data_segs_in:2 lastsnd:9000 lastrcv:9000 lastack:8960", false),
             (CLIENT, "data_segs_out:1 data_segs_in:1 lastsnd:9000 lastrcv:9000 lastack:9000", false),

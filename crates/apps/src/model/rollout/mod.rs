@@ -67,7 +67,9 @@ enum Stage {
     Main,
     /// Checks that the later steps have not broken a replica that was healthy.
     Verification,
-    /// Removes the other services and replicas that old replicas may use until the end.
+    /// Stops the old replicas whose addresses the old replicas of other services may have kept.
+    Remaining,
+    /// Removes the other services, which old replicas may use until the end.
     Last,
 }
 
@@ -125,7 +127,7 @@ impl Rollout {
             } else {
                 PATIENCE
             };
-            let steps = steps::of_service(part, service, snapshot);
+            let steps = steps::of_service(name, part, target, snapshot);
             (
                 name.clone(),
                 Lane {
@@ -148,9 +150,9 @@ impl Rollout {
             ..Lane::default()
         };
         let mut lanes: BTreeMap<String, Lane> = lanes.chain([(String::new(), verification)]).collect();
-        let remaining = steps::remaining(plan, lanes.values().flat_map(|lane| &lane.steps));
+        let remaining = steps::stop_remaining(plan, target, lanes.values().flat_map(|lane| &lane.steps));
         if !remaining.is_empty() {
-            let lane = Lane { steps: [Step::Stop(remaining)].into(), stage: Stage::Last, ..Lane::default() };
+            let lane = Lane { steps: remaining, stage: Stage::Remaining, ..Lane::default() };
             lanes.insert(REMAINING_LANE.to_owned(), lane);
         }
         Self::with_lanes(lanes, pending.collect(), timeout)

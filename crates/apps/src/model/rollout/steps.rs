@@ -35,29 +35,46 @@ fn names<'a>(replicas: impl IntoIterator<Item = &'a Wanted>) -> Vec<String> {
     replicas.into_iter().map(|wanted| wanted.unit.name.clone()).collect()
 }
 
-/// The clients of a replica without a stable address may keep its own address until they are replaced too. There may
-/// be no room for both versions of a service that reserves memory.
-fn stays_until_the_end(old: &Description, new: &Description) -> bool {
-    new.has_stable_addresses && !old.has_stable_addresses && new.rules.memory.is_none()
+/// The clients of a replica without a stable address may keep its own address until they are replaced too.
+fn stays_until_the_end(service: &str, old: &Description, target: &Target) -> bool {
+    let new = &target.services[service].description;
+    // A front end would keep getting the proxy's requests after it has lost the address of its own backend.
+    let is_front_end = !new.tags.is_empty()
+        && target.services.values().all(|other| !other.state.depends_on.contains_key(service));
+    // The plan has not checked that there is room for both versions.
+    let reserves_memory = old.rules.memory.is_some() || new.rules.memory.is_some();
+    new.has_stable_addresses
+        && !old.has_stable_addresses
+        && !(is_front_end || reserves_memory || new.is_in_place)
 }
 
-/// The old replicas that the steps of their services leave running.
-pub(super) fn remaining<'a>(plan: &Plan, steps: impl Iterator<Item = &'a Step>) -> Vec<String> {
+/// Stops the old replicas that `steps` leave running. Those behind the proxy go first, because their last requests
+/// may need the others.
+pub(super) fn stop_remaining<'a>(
+    plan: &Plan,
+    target: &Target,
+    steps: impl Iterator<Item = &'a Step>,
+) -> VecDeque<Step> {
     let mut units: BTreeSet<&String> = plan.services.values().flat_map(|part| &part.obsolete).collect();
     for step in steps {
         if let Step::Stop(stopped) = step {
             units.retain(|unit| !stopped.contains(unit));
         }
     }
-    units.into_iter().cloned().collect()
+    let (published, private): (Vec<String>, Vec<String>) = units.into_iter().cloned().partition(|unit| {
+        let service = UnitName::parse(unit).and_then(|name| target.services.get(name.service));
+        service.is_some_and(|service| !service.description.tags.is_empty())
+    });
+    [published, private].into_iter().filter(|units| !units.is_empty()).map(Step::Stop).collect()
 }
 
 pub(super) fn of_service(
+    name: &str,
     part: &ServicePlan,
-    service: Option<&Service>,
+    target: &Target,
     snapshot: &Snapshot,
 ) -> VecDeque<Step> {
-    let Some(Service { state, description, .. }) = service else {
+    let Some(Service { state, description, .. }) = target.services.get(name) else {
         return [Step::Stop(part.obsolete.clone())].into();
     };
     let overview = &snapshot.overview;
@@ -74,7 +91,7 @@ pub(super) fn of_service(
             || (old.is_in_place && old.shares_data());
         is_in_the_way || old.is_job || progress(overview, unit, None, true) != Progress::Done
     });
-    serving.retain(|unit| !stays_until_the_end(&snapshot.descriptions[unit], description));
+    serving.retain(|unit| !stays_until_the_end(name, &snapshot.descriptions[unit], target));
     let size = if state.parallelism == 0 { usize::MAX } else { state.parallelism as usize };
     let (replaced, others): (Vec<&Wanted>, Vec<&Wanted>) = part
         .replicas

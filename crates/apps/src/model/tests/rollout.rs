@@ -148,12 +148,19 @@ fn a_removed_service_without_data_stops_last() {
 #[test]
 fn replicas_without_stable_addresses_stay_until_their_clients_are_replaced() {
     let shop = |mode: &str| {
-        let networks = json!({"default": null});
+        let service = |ports: Value, depends_on: Value| {
+            let deploy = json!({"endpoint_mode": mode});
+            json!({"image": "shop", "networks": {"default": null}, "deploy": deploy, "ports": ports, "depends_on": depends_on})
+        };
+        let port = |number: u16| json!([{"target": 80, "published": number.to_string(), "protocol": "tcp"}]);
         target(json!({
-            "api": {"image": "api", "networks": networks, "deploy": {"endpoint_mode": mode}},
-            "web": {"image": format!("web:{mode}"), "networks": networks, "depends_on": after("api", "service_started")},
+            "cache": service(json!([]), json!({})),
+            "shop": service(port(8081), after("cache", "service_started")),
+            "web": service(port(8080), after("shop", "service_started")),
         }))
     };
     let run = roll_out(&shop("vip"), &deployed(&shop("dnsrr")), Health::Ready);
-    assert_eq!(run.events, ["start api", "ready api", "start web", "ready web", "stop web", "stop api"]);
+    assert_eq!(run.events[4..], ["start web", "ready web", "stop web", "stop shop", "stop cache"], "{run:?}");
+    let totals: Vec<usize> = run.counts.iter().map(|(_, all)| *all).collect();
+    assert!(totals.ends_with(&[4, 3]), "the last two stop one after the other: {totals:?}");
 }
