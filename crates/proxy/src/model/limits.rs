@@ -6,6 +6,9 @@ use serde::Deserialize;
 
 /// The prefix of the KV entries.
 pub const LIMIT_KEYS: &str = "service/haproxy/";
+/// The entries below [`LIMIT_KEYS`] that [`Limits::read`] uses.
+pub(super) const LIMIT_NAMES: [&str; 4] =
+    ["maxconn", "timeouts/connect", "timeouts/client", "timeouts/server"];
 /// Default maximum number of concurrent connections.
 const CONNECTIONS: u32 = 20_000;
 /// The highest connection limit that a KV entry may set.

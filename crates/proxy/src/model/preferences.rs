@@ -2,8 +2,9 @@
 
 use corediscover_base::address::networks::Network;
 
-use super::limits::{LIMIT_KEYS, entries};
+use super::limits::{LIMIT_KEYS, LIMIT_NAMES, entries};
 
+const NAMES: [&str; 4] = ["trusted-proxies", "ipv6", "http2", "log-requests"];
 /// HAProxy compares the sender of each request with these networks.
 const TRUSTED_MAX: usize = 256;
 
@@ -19,7 +20,7 @@ pub(crate) struct Preferences {
 }
 
 impl Preferences {
-    /// Parses the same response as [`super::Limits::read`], and adds a message for each invalid entry to `faults`.
+    /// Parses the same response as [`super::Limits::read`], and adds a message for each invalid or unknown entry to `faults`.
     pub(crate) fn read(body: &[u8], faults: &mut Vec<String>) -> serde_json::Result<Self> {
         let mut found = Self::default();
         for (name, text) in entries(body)? {
@@ -29,11 +30,12 @@ impl Preferences {
                 "ipv6" => switch().map(|is_on| found.ipv6 = Some(is_on)),
                 "http2" => switch().map(|is_on| found.http2 = Some(is_on)),
                 "log-requests" => switch().map(|is_on| found.logs_requests = is_on),
-                _ => Ok(()),
+                _ if LIMIT_NAMES.contains(&name.as_str()) => Ok(()),
+                _ => Err(format!("the settings are {}, {}", NAMES.join(", "), LIMIT_NAMES.join(", "))),
             };
-            faults.extend(
-                result.err().map(|reason| format!("the KV entry {LIMIT_KEYS}{name} is ignored: {reason}")),
-            );
+            if let Err(reason) = result {
+                faults.push(format!("the KV entry {LIMIT_KEYS}{} is ignored: {reason}", name.escape_debug()));
+            }
         }
         Ok(found)
     }
@@ -77,10 +79,12 @@ mod tests {
     #[test]
     fn invalid_entry_is_reported_and_trusts_nobody() {
         assert_eq!(read("trusted-proxies", "10.1.2.3/8,\r\n::1 ").0.trusted_proxies, ["10.0.0.0/8", "::1"]);
+        assert_eq!(read("timeouts/server", "1m").1, "");
         for (key, value, reason) in [
             ("trusted-proxies", "10.0.0.0/8 lb.test", r#""lb.test" is not an address"#),
             ("trusted-proxies", &"::1 ".repeat(257), "limited to 256"),
             ("ipv6", "yes", "neither true nor false"),
+            ("trusted_proxies\n", "::1", r"trusted_proxies\n is ignored: the settings are trusted-proxies, "),
         ] {
             let (found, fault) = read(key, value);
             assert!(found == Preferences::default() && fault.contains(reason), "{fault}");
