@@ -3,6 +3,7 @@
 use corediscover_doctor::model::proxy_exposure::ProxyCommand;
 use corediscover_host::hint::fault;
 use corediscover_provision::model::proxy::{IPV6_KEY, ONLY_ROUTES_DROP_IN, PROXY, only_routes_drop_in};
+use corediscover_provision::model::system::Systemd;
 use corediscover_provision::model::upgrade::{DROP_IN, UPGRADES};
 use corediscover_scheduler::unmanaged::SYSTEM;
 
@@ -17,6 +18,8 @@ for unit in corediscover-template.service corediscover-reboot.service; do
   [ -L /etc/systemd/system/multi-user.target.wants/$unit ] && echo $unit
 done
 exit 0"#;
+/// Whether the unit file $1 lacks the word $2. The file is missing if a package has the unit, and empty if it is masked.
+const LACKS_SCRIPT: &str = r#"[ -s "$1" ] && ! grep -q "$2" "$1""#;
 
 impl Machine {
     /// Reads the command of the machine's proxy; `None` if it has no such unit.
@@ -50,12 +53,12 @@ impl Machine {
     }
 
     /// Adds a drop-in to the units that an earlier release has written. Returns the units that have changed.
-    pub(crate) fn upgrade_units(&self) -> anyhow::Result<Vec<&'static str>> {
+    pub(crate) fn upgrade_units(&self, systemd: Systemd) -> anyhow::Result<Vec<&'static str>> {
         let mut changed = Vec::new();
-        for upgrade in UPGRADES {
+        // An old systemd cannot keep HAProxy running, so even this release's unit lacks these settings there.
+        for upgrade in UPGRADES.iter().filter(|upgrade| upgrade.unit != PROXY || !systemd.is_old()) {
             let unit = format!("{SYSTEM}/{}", upgrade.unit);
-            // grep exits with 2 if the file is missing, as the units of a package are here.
-            if self.run_as_root(&["grep", "-q", upgrade.marker, &unit], &[])?.code != 1 {
+            if self.run_as_root(&["sh", "-c", LACKS_SCRIPT, "sh", &unit, upgrade.marker], &[])?.code != 0 {
                 continue;
             }
             let drop_in =

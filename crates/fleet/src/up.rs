@@ -184,7 +184,8 @@ impl Machine {
                     self.enable(units, "start")?;
                 }
                 done.to_restart = facts.runs && !keeps && (done.binary || facts.stale);
-                let upgraded = if done.keeps { Vec::new() } else { self.upgrade_units()? };
+                let upgraded =
+                    if done.keeps { Vec::new() } else { self.upgrade_units(Systemd::found(facts.systemd))? };
                 done.units += upgraded.len();
                 if !upgraded.is_empty() && !done.to_restart {
                     self.systemctl(&["--no-block", "try-restart"], &upgraded)?;

@@ -409,6 +409,8 @@ fn new_binary_is_installed_everywhere_and_agents_restart_sequentially() {
         site.machines[0].put(&format!("system/{unit}"), "[Service]\nExecStart=/bin/sleep 1000\n", 0o644);
         site.machines[0].put(&format!("lib/state/{unit}.pid"), "1\n", 0o644);
     }
+    // A masked unit is empty, and needs no upgrade.
+    site.machines[1].put("system/corediscover-proxy.service", "", 0o644);
     // The next run resumes the interrupted upgrade.
     let (code, again, stderr) = site.up(3, &["--binary", &other]);
     assert_eq!((code, again), (0, stdout), "{stderr}");

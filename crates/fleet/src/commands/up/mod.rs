@@ -24,7 +24,6 @@ use corediscover_host::program::own_path;
 use corediscover_provision::model::binary::BINARY_PATH;
 use corediscover_provision::model::in_force::FILE;
 use corediscover_provision::model::network::NetworkOptions;
-use corediscover_provision::model::proxy::PROXY;
 use corediscover_provision::model::wan::Wan;
 
 use self::completion::Completion;
@@ -148,7 +147,7 @@ pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Con
         |number, machine| {
             federation.prepare(number, machine)?;
             // An existing proxy keeps its mode, because clients may depend on the routes by name.
-            let is_new_proxy = wants_proxy(number) && !facts[number].units.contains(&PROXY);
+            let is_new_proxy = wants_proxy(number) && !facts[number].has_proxy();
             if is_new_proxy && (options.apps || inherited.only_routes) {
                 machine.restrict_proxy(keeps[number])?;
             }
@@ -169,7 +168,7 @@ pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Con
     }
     federation.roll_out(&mut fleet, &expected, wait, output)?;
     let unchanged = unchanged(&done, &federation, &network);
-    let proxies = all.iter().map(|at| wants_proxy(*at) || facts[*at].enabled.contains(&PROXY)).collect();
+    let proxies = all.iter().map(|at| wants_proxy(*at) || facts[*at].has_proxy()).collect();
     let completion =
         Completion { facts, protection, federation, network, signers, restore, unchanged, proxies };
     completion.run(&mut fleet, machines, &options, output)
@@ -180,7 +179,7 @@ fn check_acme(options: &Options, facts: &[Facts]) -> anyhow::Result<()> {
     let is_new = options.restore.is_none() && facts.iter().all(|facts| facts.unit.is_none());
     if options.acme.is_empty() {
         Ok(())
-    } else if !options.proxy && facts.iter().all(|facts| !facts.units.contains(&PROXY)) {
+    } else if !options.proxy && !facts.iter().any(Facts::has_proxy) {
         Err(fault("nothing was changed: only the proxy uses ACME certificates", "add --apps or --proxy"))
     } else if is_new && options.acme.domains.is_empty() {
         Err(fault(

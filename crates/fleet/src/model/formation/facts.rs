@@ -7,6 +7,7 @@ use corediscover_base::names::ClusterId;
 use corediscover_catalog::acl::SecurityMode;
 use corediscover_provision::model::draft::Draft;
 use corediscover_provision::model::in_force::{InForce, flag_in_unit};
+use corediscover_provision::model::proxy::PROXY;
 use corediscover_provision::model::wan::Wan;
 
 use crate::model::networks::Networks;
@@ -45,7 +46,7 @@ pub struct Facts {
     pub settings: Draft,
     /// The WAN settings that `fleet up` has stored.
     pub wan: Wan,
-    /// Our units that are installed.
+    /// Our units that are installed, except for the proxy's.
     pub units: Vec<&'static str>,
     /// Our units that are enabled.
     pub enabled: Vec<&'static str>,
@@ -95,6 +96,10 @@ pub struct Facts {
 impl Facts {
     pub(super) fn is_ours(&self) -> bool {
         self.unit.as_ref().is_some_and(|unit| unit.contains(HEAD))
+    }
+
+    pub(crate) fn has_proxy(&self) -> bool {
+        self.enabled.contains(&PROXY)
     }
 
     /// The address that its agent advertises.
