@@ -1,6 +1,7 @@
 //! A Compose project on a workstation, and the probes that the scenarios about containers and their data share.
 
 use std::os::unix::fs::symlink;
+use std::path::Path;
 
 use serde_json::Value;
 
@@ -22,6 +23,15 @@ impl Project {
         let workstation = Workstation::new(machines);
         symlink(crate::compose::program(), workstation.home.path().join("docker-compose")).unwrap();
         Self { workstation }
+    }
+
+    /// Replaces the workstation's binary.
+    pub(super) fn use_binary(&self, binary: &Path) {
+        for name in ["corediscover", "fleetctl"] {
+            let link = self.workstation.home.path().join(name);
+            std::fs::remove_file(&link).unwrap();
+            symlink(binary, link).unwrap();
+        }
     }
 
     pub(super) fn form_cluster(&self) {

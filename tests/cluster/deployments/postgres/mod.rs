@@ -2,9 +2,6 @@
 
 mod database;
 
-use std::os::unix::fs::symlink;
-use std::path::Path;
-
 use self::database::{Database, IMAGE, import_image};
 use super::project::{
     Project, WAITS_FOR_DATA, add_disk, configure_docker, inspect, prune_without, restart_docker, until_held,
@@ -94,14 +91,6 @@ impl Shop<'_> {
         self.machine.run(&["docker", "volume", "inspect", "--format", "{{.Mountpoint}}", VOLUME])
     }
 
-    fn use_binary(&self, binary: &Path) {
-        for name in ["corediscover", "fleetctl"] {
-            let link = self.project.workstation.home.path().join(name);
-            std::fs::remove_file(&link).unwrap();
-            symlink(binary, link).unwrap();
-        }
-    }
-
     #[allow(clippy::print_stderr, reason = "the figure depends on the build, so it is not asserted")]
     fn print_memory(&self, release: &str) {
         let pid = main_pid(self.machine, &self.in_volume.unit()).unwrap();
@@ -110,7 +99,7 @@ impl Shop<'_> {
     }
 
     fn deploy_with_the_old_release(&mut self) {
-        self.use_binary(&old_binary());
+        self.project.use_binary(&old_binary());
         assert_has(&self.project.run("command corediscover version"), "corediscover 0.4.");
         self.project.form_cluster();
         self.project.deploy(&compose("db"));
@@ -120,7 +109,7 @@ impl Shop<'_> {
 
     fn upgrade(&mut self) {
         let processes = self.inspect("State.Pid");
-        self.use_binary(&binary());
+        self.project.use_binary(&binary());
         self.project.run(&format!("fleetctl up --wait 4m --binary '{}'", binary().display()));
         self.check("the upgrade");
         assert_eq!(self.inspect("State.Pid"), processes, "the upgrade leaves the containers running");

@@ -2,6 +2,7 @@
 //!
 //! nginx is in front of two replicas of `api`, which exit at SIGTERM, and which store each request in Redis.
 
+mod existing;
 mod names;
 mod orders;
 
@@ -64,6 +65,14 @@ fn output_of(command: &mut Command) -> Vec<u8> {
     output.stdout
 }
 
+fn import_image(machines: &[Machine]) {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/deployments/traffic/image");
+    let tar = output_of(&mut Command::new(script));
+    for machine in machines {
+        machine.image(IMAGE, &tar, &[]);
+    }
+}
+
 fn compose(version: u32) -> String {
     format!(
         "name: shop
@@ -102,14 +111,8 @@ struct Shop<'a> {
 }
 
 fn scenario(network: &Network, machines: &[Machine; 3], scope: Scope) {
-    let tar = output_of(&mut Command::new(concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/tests/cluster/deployments/traffic/image"
-    )));
+    import_image(machines);
     let shop = Shop { machines, project: Project::new(machines) };
-    for machine in machines {
-        machine.image(IMAGE, &tar, &[]);
-    }
     shop.project.form_cluster();
     shop.project.run("fleetctl grace 30s");
     assert_has(&shop.project.deploy(&compose(1)), "a client appears as 192.0.0.8");

@@ -12,7 +12,7 @@ use crate::wait::eventually;
 const PROTOCOLS: [&str; 2] = ["--http1.1", "--http2-prior-knowledge"];
 /// The seconds for which the service works on a request. The slow ones outlast the withdrawal of a replica.
 const DURATIONS: [&str; 2] = ["0", "5"];
-const PAUSE: Duration = Duration::from_millis(200);
+pub(super) const PAUSE: Duration = Duration::from_millis(200);
 
 /// Runs curl on this host, and returns the response or the error.
 pub(super) fn curl(arguments: &[&str]) -> Result<String, String> {
