@@ -55,7 +55,8 @@ fn forwarding_headers_are_replaced_on_request_unless_the_sender_is_trusted() {
     proxy.configure("trusted-proxies", "127.0.0.8");
     proxy.settle();
     assert_eq!(forwarded(&proxy, "strict"), replaced);
-    proxy.configure("trusted-proxies", "::1, 127.0.0.8/31");
+    proxy.configure("log-requests", "true");
+    proxy.configure("trusted-proxies", "::1, lb.test, 127.0.0.8/31");
     let kept = eventually(TIMEOUT, "the sender is trusted", || {
         Some(forwarded(&proxy, "strict")).filter(|found| found != replaced)
     });
@@ -79,6 +80,13 @@ fn forwarding_headers_are_replaced_on_request_unless_the_sender_is_trusted() {
         let found =
             curl(&["--interface", sender, "-HHost: office", &claim, "-o/dev/null", "-w%{http_code}", &url]);
         assert_eq!(found, status, "{client} through {sender}");
+    }
+    for line in [
+        "client=127.0.0.9 for=192.0.2.7 method",
+        "client=127.0.0.7 for=- method",
+        r#""lb.test" in the KV entry"#,
+    ] {
+        eventually(TIMEOUT, &format!("the log has `{line}`"), || proxy.log().contains(line).then_some(()));
     }
 }
 

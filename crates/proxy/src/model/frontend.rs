@@ -10,8 +10,8 @@ use super::tags::Wire;
 use super::{Limits, Settings};
 
 /// The query is omitted, because it often contains secrets. HAProxy escapes the control characters in the other fields.
-const LOG_FORMAT: &str =
-    "client=%ci method=%HM host=%hr path=%HPO status=%ST bytes=%B ms=%Ta backend=%b instance=%si:%sp end=%ts";
+const LOG_FORMAT: &str = "client=%ci for=%[var(txn.claimed)] method=%HM host=%hr path=%HPO status=%ST bytes=%B ms=%Ta \
+    backend=%b instance=%si:%sp end=%ts";
 
 impl Inputs<'_> {
     /// Whether TLS clients are offered HTTP/2. gRPC works with nothing else.
@@ -29,11 +29,15 @@ impl Inputs<'_> {
         self.write_defaults(text)?;
         writeln!(text, "\nfrontend http:")?;
         self.write_listeners(text)?;
+        forwarding::write_trust(text, trusted)?;
         if extras.preferences.logs_requests {
             writeln!(text, "    log stdout format raw local0 info\n    option dontlognull")?;
             writeln!(text, "    capture request header host len 255\n    log-format '{LOG_FORMAT}'")?;
+            writeln!(
+                text,
+                "    http-request set-var(txn.claimed) req.hdr_ip(x-forwarded-for,-1) if {IS_TRUSTED}"
+            )?;
         }
-        forwarding::write_trust(text, trusted)?;
         if let Some(acme) = &extras.acme {
             acme.write(text, settings)?;
         }

@@ -26,7 +26,7 @@ impl Preferences {
         for (name, text) in entries(body)? {
             let switch = || text.parse().map_err(|_| format!("{text:?} is neither true nor false"));
             let result = match name.as_str() {
-                "trusted-proxies" => networks(&text).map(|networks| found.trusted_proxies = networks),
+                "trusted-proxies" => networks(&text, faults).map(|networks| found.trusted_proxies = networks),
                 "ipv6" => switch().map(|is_on| found.ipv6 = Some(is_on)),
                 "http2" => switch().map(|is_on| found.http2 = Some(is_on)),
                 "log-requests" => switch().map(|is_on| found.logs_requests = is_on),
@@ -41,16 +41,24 @@ impl Preferences {
     }
 }
 
-fn networks(text: &str) -> Result<Vec<String>, String> {
+/// Skips invalid words, because a typing error must not end the trust in the other proxies.
+fn networks(text: &str, faults: &mut Vec<String>) -> Result<Vec<String>, String> {
     let words: Vec<&str> =
         text.split(|one: char| one == ',' || one.is_whitespace()).filter(|word| !word.is_empty()).collect();
     if words.len() > TRUSTED_MAX {
         return Err(format!("it is limited to {TRUSTED_MAX} networks"));
     }
-    let parse = |word: &str| {
-        normalised(word).ok_or_else(|| format!("{word:?} is not an address or a network such as 10.0.0.0/8"))
-    };
-    words.into_iter().map(parse).collect()
+    let mut valid = Vec::new();
+    for word in words {
+        match normalised(word) {
+            Some(network) => valid.push(network),
+            None => faults.push(format!(
+                "{word:?} in the KV entry {LIMIT_KEYS}trusted-proxies is ignored: it is not an address or a network \
+                 such as 10.0.0.0/8"
+            )),
+        }
+    }
+    Ok(valid)
 }
 
 /// An address or a network, in the form that HAProxy reads.
@@ -77,11 +85,18 @@ mod tests {
     }
 
     #[test]
+    fn invalid_proxy_is_reported_and_the_others_stay_trusted() {
+        let (found, fault) = read("trusted-proxies", "lb.test 10.0.0.0/8");
+        assert_eq!(found.trusted_proxies, ["10.0.0.0/8"]);
+        assert!(fault.starts_with(r#""lb.test" in the KV entry"#), "{fault}");
+    }
+
+    #[test]
     fn invalid_entry_is_reported_and_trusts_nobody() {
         assert_eq!(read("trusted-proxies", "10.1.2.3/8,\r\n::1 ").0.trusted_proxies, ["10.0.0.0/8", "::1"]);
         assert_eq!(read("timeouts/server", "1m").1, "");
         for (key, value, reason) in [
-            ("trusted-proxies", "10.0.0.0/8 lb.test", r#""lb.test" is not an address"#),
+            ("trusted-proxies", "lb.test", "not an address"),
             ("trusted-proxies", &"::1 ".repeat(257), "limited to 256"),
             ("ipv6", "yes", "neither true nor false"),
             ("trusted_proxies\n", "::1", r"trusted_proxies\n is ignored: the settings are trusted-proxies, "),
