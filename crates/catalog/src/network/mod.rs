@@ -25,6 +25,9 @@ pub use self::validation::{check_name, check_public_key};
 
 /// The network that always exists. Its number is 0.
 pub const DEFAULT_NETWORK: &str = "corediscover";
+/// The containers of a network with this prefix reach only each other. Docker takes a container's default route from its
+/// first network by name, so the prefix lets any other network provide it.
+pub const INTERNAL_PREFIX: &str = "zz-internal_";
 /// The label of the Docker networks that belong to the container network. Its value is the network's name.
 pub const DOCKER_LABEL: &str = "corediscover.network";
 /// The name of the WireGuard device.

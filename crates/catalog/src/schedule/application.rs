@@ -26,6 +26,14 @@ pub const RECORD_PREFIX: &str = "corediscover/apps/";
 /// The number of replicas in one application.
 pub const REPLICAS_MAX: u32 = 256;
 
+/// A DNS label has 63 bytes, and the name of a second port adds up to six.
+pub const CATALOG_NAME_BYTES_MAX: usize = 57;
+
+/// Each application has a subdirectory for the data of its relative bind mounts.
+pub const DATA_DIRECTORY: &str = "/var/lib/apps";
+/// Each application has a subdirectory for its bundles, which are sent files that do not fit into the log.
+pub const BUNDLE_DIRECTORY: &str = "/var/lib/apps/.bundles";
+
 /// The start of a unit's command that runs our binary. Every way of installing it uses one of these directories.
 pub const PROGRAM: &str = "/usr/bin/env PATH=/opt/bin:/usr/local/bin:/usr/bin:/bin corediscover";
 
@@ -63,7 +71,8 @@ impl<'a> UnitName<'a> {
 
     /// The name of the service in the catalog.
     pub fn catalog_name(&self) -> String {
-        format!("{}-{}", self.application, self.service.replace('.', "-")).to_ascii_lowercase()
+        let name = format!("{}-{}", self.application, self.service.replace('.', "-"));
+        shortened(&name.to_ascii_lowercase(), CATALOG_NAME_BYTES_MAX)
     }
 
     /// The version and the number of a replica. The version is empty if updates keep the replica's name.
@@ -80,6 +89,25 @@ impl<'a> UnitName<'a> {
         (self.application, self.service) == (other.application, other.service)
             && self.replica().zip(other.replica()).is_some_and(|(own, other)| own.0 == other.0)
     }
+}
+
+/// Replaces the end of a name that is too long with a digest of the whole name.
+pub fn shortened(name: &str, bytes_max: usize) -> String {
+    if name.len() <= bytes_max {
+        return name.to_owned();
+    }
+    let digest = ring::digest::digest(&ring::digest::SHA256, name.as_bytes());
+    let end: String = digest.as_ref()[..4].iter().map(|byte| format!("{byte:02x}")).collect();
+    format!("{}-{end}", &name[..name.floor_char_boundary(bytes_max.saturating_sub(end.len() + 1))])
+}
+
+pub fn bundle_directory(application: &str) -> String {
+    format!("{BUNDLE_DIRECTORY}/{application}")
+}
+
+/// The file that exists while a machine has all bundles of the version whose attachments have this digest.
+pub fn bundle_receipt(application: &str, digest: &str) -> String {
+    format!("{}/{digest}.version", bundle_directory(application))
 }
 
 /// The command that lets a pinned unit start on whatever data a machine has.
@@ -117,6 +145,10 @@ impl Declaration {
     pub const STABLE: &'static str = "StableAddresses";
     /// A port of the container, a space, and one of the proxy's tags for that port.
     pub const TAG: &'static str = "Tag";
+    /// An ability that the executor must report.
+    pub const NEEDS: &'static str = "Needs";
+    /// Set if the machine must have the version's [`bundle_receipt`].
+    pub const BUNDLES: &'static str = "Bundles";
     /// Another service of the application that may write to the same data at the same time.
     pub const SHARES_DATA_WITH: &'static str = "SharesDataWith";
 

@@ -19,6 +19,8 @@ pub const NOT_REGISTERED: &str = "its service is not registered";
 pub const PULL_FAILED: &str = "the new image cannot be pulled, so the previous version was not stopped";
 /// The cause for a copy that has not started, because the machine can neither find nor pull its image.
 pub const NO_IMAGE: &str = "the machine cannot obtain its image";
+/// The error that follows [`NO_IMAGE`] if a machine lacks the bundles of an application.
+pub const MISSING_BUNDLES: &str = "this machine has not received the files of this version";
 
 /// The start of the cause for a copy that the machine does not start on the data that it has. The reason follows.
 pub const WAITS_FOR_DATA: &str = "it waits for its data";

@@ -12,6 +12,8 @@ pub const IMAGES: &str = "images";
 pub const APPLICATIONS: &str = "applications";
 /// The ability of a machine to keep a container between its runs, and to guard its data.
 pub const LASTING_CONTAINERS: &str = "lasting-containers";
+/// The ability of a machine to read a container's file in format 2, and to isolate internal networks.
+pub const CONTAINER_FORMAT_2: &str = "container-format-2";
 /// The number of images in a machine's report, and of pushed images in a cluster.
 pub const IMAGES_MAX: usize = 1024;
 

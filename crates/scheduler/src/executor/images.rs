@@ -1,13 +1,16 @@
 //! Checks and pulls container images, or waits until a unit has pulled them.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail, ensure};
 use corediscover_catalog::schedule::HEARTBEAT_INTERVAL;
+use corediscover_catalog::schedule::application::{Declaration, UnitName, bundle_receipt};
+use corediscover_catalog::schedule::detail::MISSING_BUNDLES;
 use corediscover_catalog::schedule::images::{images, needs_images_to_start};
 use corediscover_catalog::schedule::inventory::normalize_reference;
+use corediscover_catalog::schedule::rows::SignedUnit;
 use corediscover_host::files::read_text_at_most;
 use corediscover_host::hint::causes;
 use corediscover_host::program;
@@ -15,6 +18,7 @@ use tokio::time::{sleep, timeout};
 
 use super::image_list::{ImageList, has_id};
 use super::jobs::query;
+use crate::model::attach::seal::digest_of;
 use crate::model::executor::{Availability, Image, ImageRequest};
 
 const PULL_TIMEOUT: Duration = Duration::from_hours(1);
@@ -29,11 +33,23 @@ pub(super) struct Puller {
     pub(super) list: Arc<ImageList>,
     /// The variables that select the unit's attached logins.
     pub(super) environment: Vec<String>,
+    /// The file that shows that the machine has the unit's bundles. Like a pushed image, they cannot be pulled.
+    pub(super) receipt: Option<PathBuf>,
+}
+
+pub(super) fn receipt_of(unit: &SignedUnit) -> Option<PathBuf> {
+    Declaration::read(&unit.name, &unit.text)?.get(Declaration::BUNDLES)?;
+    Some(bundle_receipt(UnitName::parse(&unit.name)?.application, &digest_of(&unit.text)?).into())
 }
 
 impl Puller {
+    fn lacks_bundles(&self) -> bool {
+        self.receipt.as_ref().is_some_and(|receipt| !receipt.exists())
+    }
+
     /// Pulls the images for an update, or waits for those of a unit that has started.
     pub(super) async fn obtain(self, request: ImageRequest) -> anyhow::Result<()> {
+        ensure!(!self.lacks_bundles(), MISSING_BUNDLES);
         for image in &request.images {
             if !request.must_pull {
                 timeout(WAIT_MAX, until_present(image)).await?;
@@ -46,6 +62,10 @@ impl Puller {
 
     /// Checks the images of an installed unit before its first start.
     pub(super) async fn prepare(self, request: ImageRequest) -> anyhow::Result<Availability> {
+        if self.lacks_bundles() {
+            // The name is not that of an image, so the machine is still considered for other units with that image.
+            return Ok(Availability::Failed { image: request.unit, error: MISSING_BUNDLES.to_owned() });
+        }
         let mut availability = Availability::Present;
         for image in &request.images {
             if matches!(self.needs_pull(image, false).await, Ok(false)) {

@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use corediscover_base::metadata::{Metadata, parse_pairs};
 use corediscover_base::unit_file::lines;
 use corediscover_catalog::schedule::inventory::{
-    APPLICATIONS, ATTACHMENTS, IMAGES, Inventory, LASTING_CONTAINERS,
+    APPLICATIONS, ATTACHMENTS, CONTAINER_FORMAT_2, IMAGES, Inventory, LASTING_CONTAINERS,
 };
 use corediscover_catalog::schedule::messages::{Assignment, Health, Plan, Report};
 use corediscover_catalog::schedule::signer::Signer;
@@ -81,7 +81,9 @@ impl<'a> Machine<'a> {
         let saved = unit_files::read_records()?;
         let machine_id = machine_id::read(Path::new(machine_id::MACHINE_ID_FILE))?.to_string();
         let inventory = Inventory {
-            abilities: [APPLICATIONS, ATTACHMENTS, IMAGES, LASTING_CONTAINERS].map(str::to_owned).into(),
+            abilities: [APPLICATIONS, ATTACHMENTS, CONTAINER_FORMAT_2, IMAGES, LASTING_CONTAINERS]
+                .map(str::to_owned)
+                .into(),
             memory: memory::read(),
             ..Inventory::default()
         };
@@ -241,7 +243,8 @@ impl<'a> Machine<'a> {
         let puller = |request: &ImageRequest| {
             let assignment = self.checked.as_ref().and_then(|checked| checked.assignments.get(&request.unit));
             let environment = assignment.map(|next| logins::environment(&next.unit)).unwrap_or_default();
-            Puller { list: self.image_list.clone(), environment }
+            let receipt = assignment.and_then(|next| super::images::receipt_of(&next.unit));
+            Puller { list: self.image_list.clone(), environment, receipt }
         };
         self.images.run_only(self.executor.image_requests(), |request| puller(&request).obtain(request));
         let due = self.executor.preparations(self.began.elapsed());

@@ -10,7 +10,7 @@ use super::Board;
 use crate::schedule::application::{Declaration, PREFIX};
 use crate::schedule::images::named_references;
 use crate::schedule::inventory::{
-    APPLICATIONS, ATTACHMENTS, IMAGES, Inventory, LASTING_CONTAINERS, normalize_reference,
+    APPLICATIONS, ATTACHMENTS, CONTAINER_FORMAT_2, IMAGES, Inventory, LASTING_CONTAINERS, normalize_reference,
 };
 use crate::schedule::rows::Role;
 
@@ -66,10 +66,17 @@ impl Board<'_> {
         {
             return Some(Shortage::OldRelease("applications"));
         }
+        let lacks_ability = |declared: Declaration| {
+            let lasting = declared.get(Declaration::LASTING).map(|_| LASTING_CONTAINERS);
+            declared
+                .all(Declaration::NEEDS)
+                .chain(lasting)
+                .any(|ability| !inventory.abilities.contains(ability))
+        };
+        // Parsing is slow, and a machine with the newest ability has all others.
         if name.starts_with(PREFIX)
-            && !inventory.abilities.contains(LASTING_CONTAINERS)
-            && Declaration::read(name, &self.table.units[name].signed.text)
-                .is_some_and(|declared| declared.get(Declaration::LASTING).is_some())
+            && !inventory.abilities.contains(CONTAINER_FORMAT_2)
+            && Declaration::read(name, &self.table.units[name].signed.text).is_some_and(lacks_ability)
         {
             return Some(Shortage::OldRelease("this version of the application"));
         }
