@@ -6,12 +6,15 @@ use super::firewall::{Chain, DOCKER_USER};
 use super::plan::{BRIDGE_PREFIX, Network, Plan};
 use super::{client_address, stable};
 
+const REFUSE_NEW: &str =
+    "-m conntrack ! --ctstate RELATED,ESTABLISHED -j REJECT --reject-with icmp-net-unreachable";
+
 pub(crate) fn chains(plan: &Plan) -> Vec<Chain> {
     vec![
         stable::rejection(plan),
         // Nothing jumps to DOCKER-USER before Docker has started, after a flush, or if Docker uses nftables.
         Chain::new("filter", "FORWARD", &[DOCKER_USER, "FORWARD"], forward(plan)),
-        Chain::new("filter", "INPUT", &["INPUT"], input()),
+        Chain::new("filter", "INPUT", &["INPUT"], input(plan)),
         Chain::new("filter", "OUTPUT", &["OUTPUT"], output(plan)),
         Chain::new("nat", "POSTROUTING", &["POSTROUTING"], postrouting(plan)),
         Chain::new("raw", "PREROUTING", &["PREROUTING"], prerouting(plan)),
@@ -29,6 +32,9 @@ fn forward(plan: &Plan) -> Vec<String> {
             format!("-i {bridge} -o {bridge} -j ACCEPT"),
         ]);
     }
+    for Network { bridge, .. } in plan.networks.iter().filter(|network| network.is_internal()) {
+        rules.push(format!("-i {bridge} {REFUSE_NEW}"));
+    }
     // For a network without its masquerading, Docker forwards a connection to a port that this machine publishes
     // directly to the other bridge, where its own isolation would drop the connection.
     let published = format!("-m conntrack --ctstate DNAT --ctorigsrc {range} ! --ctorigdst 127.0.0.0/8");
@@ -45,14 +51,20 @@ fn forward(plan: &Plan) -> Vec<String> {
 }
 
 /// Remote containers must not reach this machine's own ports past the firewalls between the machines. `doctor` needs ICMP.
-fn input() -> Vec<String> {
-    vec![
+fn input(plan: &Plan) -> Vec<String> {
+    let mut rules = vec![
         format!("-i {DEVICE} -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT"),
         format!("-i {DEVICE} -p icmp -j ACCEPT"),
         format!("-i {DEVICE} -j DROP"),
         format!("-d {RESOLVER}/32 -i {BRIDGE_PREFIX}+ -p udp -m udp --dport 53 -j ACCEPT"),
-        format!("-d {RESOLVER}/32 -i {BRIDGE_PREFIX}+ -p tcp -m tcp --dport 53 -j ACCEPT"),
-    ]
+    ];
+    // As with Docker, the machine itself is reachable from an internal network, but only at its address there.
+    for network in plan.networks.iter().filter(|network| network.is_internal()) {
+        rules.push(format!("! -d {}/32 -i {} {REFUSE_NEW}", network.gateway(), network.bridge));
+    }
+    // Queries over TCP bypass our resolver, so an internal network must not send them.
+    rules.push(format!("-d {RESOLVER}/32 -i {BRIDGE_PREFIX}+ -p tcp -m tcp --dport 53 -j ACCEPT"));
+    rules
 }
 
 /// The machine's own connections to containers must not bypass WireGuard either.

@@ -98,6 +98,10 @@ impl Network {
         Some(Self { name: name.to_owned(), number, subnet, block, bridge })
     }
 
+    pub(crate) fn is_internal(&self) -> bool {
+        self.name.starts_with(corediscover_catalog::network::INTERNAL_PREFIX)
+    }
+
     pub(crate) fn gateway(&self) -> Ipv4Addr {
         gateway(self.block)
     }

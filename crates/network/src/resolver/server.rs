@@ -112,6 +112,10 @@ impl Server {
                 return Some(query.encode(&answer));
             }
         }
+        // A container with any other network sends its queries through that one. Forwarding would be a way out.
+        if self.network.is_internal() {
+            return query.map(|query| query.encode(&Answer::empty(Rcode::NxDomain)));
+        }
         match timeout(UPSTREAM_TIMEOUT, forward(message)).await.context("no response").flatten() {
             Ok(response) => Some(response),
             Err(error) => {
