@@ -9,6 +9,7 @@ use corediscover_scheduler::unmanaged::SYSTEM;
 
 use super::Machine;
 use crate::model::formation::Customisation;
+use crate::model::waiting_proxy;
 
 /// Prints [`Customisation::additions`]. The names of our own drop-ins begin with `corediscover-`.
 const ADDITIONS_SCRIPT: &str = r#"for file in /etc/systemd/system/corediscover-*.service.d/*.conf; do
@@ -43,6 +44,37 @@ impl Machine {
         }
         let path = format!("{SYSTEM}/{PROXY}.d/{ONLY_ROUTES_DROP_IN}");
         self.put_file_if_other(&path, only_routes_drop_in().as_bytes(), "0644").map(drop)
+    }
+
+    /// Lets a new proxy wait while a container of Compose has one of its ports, and releases it when none has.
+    /// Returns a note for the operator if it waits.
+    pub(crate) fn defer_proxy(&self, is_new: bool) -> anyhow::Result<Option<String>> {
+        let is_waiting = self.run_as_root(&["test", "-e", waiting_proxy::DROP_IN], &[])?.code == 0;
+        if !is_new && !is_waiting {
+            return Ok(None);
+        }
+        let list = [
+            "docker",
+            "ps",
+            "--filter=label=com.docker.compose.config-hash",
+            "--format={{.Names}} {{.Ports}}",
+        ];
+        let listing = self.run_as_root(&list, &[])?.text();
+        if let Some(container) = waiting_proxy::holder(&listing) {
+            self.put_file_if_other(waiting_proxy::DROP_IN, waiting_proxy::drop_in().as_bytes(), "0644")?;
+            return Ok(Some(format!(
+                "the proxy waits, because Compose's container {container} has port 80 or 443. `corediscover deploy --adopt` \
+                 starts it, and so does this command once the port is free"
+            )));
+        }
+        if is_waiting {
+            self.run_as_root(&["rm", waiting_proxy::DROP_IN], &[])?.expect_success("releasing the proxy")?;
+            self.systemctl(&["daemon-reload"], &[])?;
+        }
+        if is_waiting && !is_new {
+            self.systemctl(&["start"], &[PROXY])?;
+        }
+        Ok(None)
     }
 
     /// Makes all proxies of the machine's cluster listen on IPv6, unless the operator has decided otherwise.

@@ -20,3 +20,4 @@ pub mod securing;
 pub mod settings;
 pub mod survey;
 pub(crate) mod unit_container;
+pub mod waiting_proxy;

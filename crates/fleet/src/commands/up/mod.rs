@@ -140,6 +140,14 @@ pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Con
     {
         backup::before_upgrade(member, output)?;
     }
+    let with_proxy: Vec<usize> =
+        all.iter().copied().filter(|at| wants_proxy(*at) && facts[*at].docker).collect();
+    fleet.on(
+        &with_proxy,
+        |number, machine| machine.defer_proxy(!facts[number].has_proxy()),
+        Clone::clone,
+        output,
+    );
     let may_change_later =
         has_scheduler || federation.restarts_agents() || all.iter().any(|at| network.changes(*at));
     let done = fleet.on(
