@@ -1,8 +1,9 @@
 //! The flags of `corediscover deploy`.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use corediscover_apps::model::translate::Choice;
+use corediscover_apps::model::local::Choice;
 use corediscover_apps::operations::Reporter;
 use corediscover_apps::operations::deploy::{self, ImageOptions, Options};
 
@@ -12,11 +13,16 @@ use crate::cli::Output;
 /// Arguments of `deploy`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
+    /// Services to change; the others stay as they run [default: all].
+    services: Vec<String>,
     #[command(flatten)]
     project: ProjectArgs,
     /// Only print the plan. Without a cluster, check the file.
     #[arg(long)]
     dry_run: bool,
+    /// Take over the project that Compose runs on one of the machines, with its data.
+    #[arg(long, conflicts_with_all = ["services", "data", "upload", "without_data"])]
+    adopt: bool,
     /// Print the result as JSON, and the progress to standard error.
     #[arg(long)]
     json: bool,
@@ -44,6 +50,9 @@ pub(crate) struct Args {
     /// Send the content of this writable bind mount with the service; may be repeated.
     #[arg(long, value_name = "PATH")]
     files: Vec<PathBuf>,
+    /// Send only the files in this writable bind mount that git tracks; may be repeated.
+    #[arg(long, value_name = "PATH")]
+    tracked: Vec<PathBuf>,
     #[command(flatten)]
     wait: WaitArgs,
     #[command(flatten)]
@@ -52,8 +61,10 @@ pub(crate) struct Args {
 
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let Args {
+        services,
         project,
         dry_run,
+        adopt,
         json,
         pull,
         no_build,
@@ -63,21 +74,25 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         without_data,
         yes,
         files,
+        tracked,
         wait,
         cluster,
     } = args;
-    let choices = data
+    let flags =
+        [(data, Choice::Data), (upload, Choice::Upload), (files, Choice::Files), (tracked, Choice::Tracked)];
+    let choices: BTreeMap<PathBuf, Choice> = flags
         .into_iter()
-        .map(|path| (path, Choice::Data))
-        .chain(upload.into_iter().map(|path| (path, Choice::Upload)))
-        .chain(files.into_iter().map(|path| (path, Choice::Files)));
+        .flat_map(|(paths, choice)| paths.into_iter().map(move |path| (path, choice)))
+        .collect();
     let images = ImageOptions { pull, no_build, with_registry_auth };
     let options = Options {
+        services: services.into_iter().collect(),
         dry_run,
+        adopt,
         images,
         yes,
         without_data: without_data.into_iter().collect(),
-        choices: choices.collect(),
+        choices,
         timeout: wait.duration()?,
     };
     deploy::run(

@@ -32,6 +32,9 @@ pub(super) enum Command {
     /// Execute the request about this machine's containers that is on standard input.
     #[command(hide = true)]
     Containers,
+    /// Execute the call of a deployment that is on standard input.
+    #[command(hide = true)]
+    Call,
     /// Stop and remove the container of a unit.
     #[command(hide = true)]
     RemoveContainer {
@@ -56,6 +59,9 @@ pub(super) fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
         Command::StopContainer { unit } => block_on(container::stop(&unit))?,
         Command::Containers => {
             output.data(&serde_json::to_string(&block_on(container::serve(read_input()?))?)?)?;
+        }
+        Command::Call => {
+            output.data(&serde_json::to_string(&block_on(container::call(std::io::stdin()))?)?)?
         }
         Command::RemoveContainer { unit } => block_on(container::remove(&unit))?,
         Command::Request(connection) => {

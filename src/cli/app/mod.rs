@@ -105,7 +105,7 @@ enum ApplicationCommand {
     },
     /// Move a pinned service and its data to another machine.
     Move {
-        /// The service. Those that share its data move with it.
+        /// The service. Those that share its data or stay together with it move with it.
         service: String,
         /// The new machine.
         #[arg(required_unless_present = "cancel")]

@@ -2,15 +2,35 @@
 
 use anyhow::Context as _;
 use bollard::Docker;
-use bollard::models::{ContainerCreateBody, ContainerInspectResponse, NetworkDisconnectRequest};
+use bollard::models::{
+    ContainerInspectResponse, EndpointSettings, NetworkConnectRequest, NetworkDisconnectRequest,
+    NetworkingConfig,
+};
 use bollard::query_parameters::CreateContainerOptions;
 use corediscover_catalog::schedule::application::UnitName;
-use serde_json::{Value, json};
 
-use crate::model::container::{ContainerFile, Membership};
+use crate::model::container::ContainerFile;
 
-fn endpoint(membership: &Membership) -> Value {
-    json!({"Aliases": membership.aliases})
+/// A container's settings in one network.
+struct Attachment {
+    network: String,
+    endpoint: EndpointSettings,
+}
+
+/// The cluster's networks come first.
+fn attachments(file: &ContainerFile) -> Vec<Attachment> {
+    let cluster = file.networks.iter().map(|membership| Attachment {
+        network: membership.network.clone(),
+        endpoint: EndpointSettings {
+            aliases: Some(membership.aliases.clone()),
+            ..EndpointSettings::default()
+        },
+    });
+    let machine = file.machine_networks.iter().map(|network| Attachment {
+        network: network.definition.name.clone(),
+        endpoint: network.endpoint.clone(),
+    });
+    cluster.chain(machine).collect()
 }
 
 /// The networks must exist, because the machine's resolver starts with them.
@@ -25,26 +45,29 @@ pub(super) async fn create(
     name: &UnitName<'_>,
     mut file: ContainerFile,
 ) -> anyhow::Result<()> {
-    if let Some(first) = file.networks.first() {
-        file.create["HostConfig"]["NetworkMode"] = first.network.clone().into();
-        file.create["NetworkingConfig"] = json!({"EndpointsConfig": {&first.network: endpoint(first)}});
+    let mut attachments = attachments(&file).into_iter();
+    if let Some(Attachment { network, endpoint }) = attachments.next() {
+        file.host().network_mode = Some(network.clone());
+        file.create.networking_config =
+            Some(NetworkingConfig { endpoints_config: Some([(network, endpoint)].into()) });
     }
-    let body: ContainerCreateBody =
-        serde_json::from_value(file.create).context("Docker's API has no such setting")?;
     let options =
         CreateContainerOptions { name: Some(name.container()), ..CreateContainerOptions::default() };
-    docker.create_container(Some(options), body).await.context("cannot create the container")?;
+    docker.create_container(Some(options), file.create).await.context("cannot create the container")?;
     // Docker before 25 accepts only one network at creation.
-    for membership in file.networks.iter().skip(1) {
-        join(docker, name, membership).await?;
+    for attachment in attachments {
+        join(docker, name, attachment).await?;
     }
     Ok(())
 }
 
-async fn join(docker: &Docker, name: &UnitName<'_>, membership: &Membership) -> anyhow::Result<()> {
-    let request = json!({"Container": name.container(), "EndpointConfig": endpoint(membership)});
-    let network = &membership.network;
-    let joined = docker.connect_network(network, serde_json::from_value(request)?).await;
+async fn join(
+    docker: &Docker,
+    name: &UnitName<'_>,
+    Attachment { network, endpoint }: Attachment,
+) -> anyhow::Result<()> {
+    let request = NetworkConnectRequest { container: name.container(), endpoint_config: Some(endpoint) };
+    let joined = docker.connect_network(&network, request).await;
     joined.with_context(|| format!("cannot join the network {network}"))
 }
 
@@ -53,11 +76,11 @@ pub(super) async fn rejoin_networks(
     docker: &Docker,
     name: &UnitName<'_>,
     container: &ContainerInspectResponse,
-    memberships: &[Membership],
+    file: &ContainerFile,
 ) -> anyhow::Result<()> {
     let endpoints = container.network_settings.as_ref().and_then(|settings| settings.networks.as_ref());
-    for membership in memberships {
-        let network = &membership.network;
+    for attachment in attachments(file) {
+        let network = &attachment.network;
         if let Some(endpoint) = endpoints.and_then(|endpoints| endpoints.get(network)) {
             let current = docker.inspect_network(network, None).await;
             let current = current.with_context(|| format!("cannot inspect the network {network}"))?.id;
@@ -69,7 +92,7 @@ pub(super) async fn rejoin_networks(
             let left = docker.disconnect_network(network, request).await;
             left.with_context(|| format!("cannot leave the earlier network {network}"))?;
         }
-        join(docker, name, membership).await?;
+        join(docker, name, attachment).await?;
     }
     Ok(())
 }

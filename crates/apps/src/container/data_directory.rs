@@ -6,7 +6,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use anyhow::Context as _;
 use bollard::Docker;
 
-use crate::model::translate::DATA_DIRECTORY;
+use crate::model::local::DATA_DIRECTORY;
 
 /// With `userns-remap`, the container's root has to pass through the directory. Docker gives its own directory that
 /// user's group for the same purpose.

@@ -4,16 +4,23 @@
 //! and the executor removes it when the unit has left the machine. The units of release 0.4 instead call [`create`] and
 //! [`remove`] for each run, and so does `app run`.
 
+mod bundles;
+mod calls;
+mod compose_project;
 mod creation;
 mod data_directory;
 mod draining;
 mod images;
+mod machine_networks;
 mod output;
+mod ownership;
+mod pinned_directory;
 mod requests;
 mod sent_files;
 mod sources;
 mod stop;
 mod supervisor;
+mod sync;
 mod watch;
 
 use std::path::Path;
@@ -31,10 +38,12 @@ use corediscover_host::versioned::Format;
 use corediscover_scheduler::model::guard::GuardedStores;
 use corediscover_scheduler::{guard, installed_assignment, run_files};
 
+pub use self::calls::call;
 pub use self::requests::serve;
 pub use self::stop::stop;
 pub use self::supervisor::run;
 use crate::model::container::{ContainerFile, FILE, FORMAT, OneOff};
+use crate::workstation::host_name;
 
 /// systemd limits the time of the unit's commands, so this only has to exceed any grace period.
 const TIMEOUT: Duration = Duration::from_hours(24);
@@ -75,10 +84,12 @@ fn read_file(name: &UnitName<'_>) -> anyhow::Result<ContainerFile> {
 pub async fn create(unit: &str, one_off: Option<OneOff>) -> anyhow::Result<()> {
     let name = parse(unit)?;
     let mut file = read_file(&name)?;
+    let is_one_off = one_off.is_some();
     if let Some(one_off) = one_off {
         file.make_one_off(&name, one_off);
     }
     file.resolve(&name);
+    file.expand_templates(&name, &host_name());
     let docker = connect().await?;
     remove_with(&docker, &name).await?;
     sources::provide_image(&docker, &file).await?;
@@ -88,6 +99,9 @@ pub async fn create(unit: &str, one_off: Option<OneOff>) -> anyhow::Result<()> {
         guard::require(unit, &GuardedStores::of(unit, &assignment.unit.text))?;
     }
     sources::provide_mounts(&docker, &name, &file).await?;
+    if !is_one_off {
+        sync::sync_all(&name, &file)?;
+    }
     creation::create(&docker, &name, file).await
 }
 

@@ -6,7 +6,7 @@ use corediscover_scheduler::model::run_status::{Check, RunStatus};
 use corediscover_scheduler::run_files;
 use tokio::time::timeout;
 
-use super::{connect, images, now, parse, remove_with, sent_files};
+use super::{connect, images, machine_networks, now, parse, remove_with, sent_files};
 use crate::model::machine_request::{ContainerReport, Reports, Request};
 
 /// Docker keeps at most 4 KiB of a check's output, and a table needs only the start.
@@ -29,6 +29,7 @@ pub async fn serve(request: Request) -> anyhow::Result<Reports> {
             for unit in &units {
                 remove_with(&docker, &parse(unit)?).await?;
             }
+            machine_networks::remove_unused(&docker).await?;
         }
         Request::RemoveImages { images } => {
             let docker = connect().await?;

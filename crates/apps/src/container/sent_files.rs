@@ -1,4 +1,4 @@
-//! Keeps the changes that a container makes to a single file that was sent with it.
+//! Keeps the changes that a container makes to a file or directory that was sent with it.
 //!
 //! Attachments are in memory, and are replaced with each version. A container that may write to one gets a copy on disk
 //! instead. When the container is removed, that copy is kept if it differs from the original.
@@ -6,28 +6,31 @@
 //! | path below `/var/lib/apps/.sent/APP/SERVICE` | content |
 //! |---|---|
 //! | `INSTANCE/NAME`, `INSTANCE/NAME.original` | the copy that a container mounts, and the file as it was sent |
+//! | `INSTANCE/NAME.manifest` | the files that were sent, if the copy is a directory |
 //! | `changed-TIME-INSTANCE/NAME` | a changed copy whose container is gone |
 //! | `NAME.inherit` | the request to make the newest changed copy the service's data |
 
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
 use std::io;
-use std::os::unix::fs::{MetadataExt as _, fchown};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, fchown};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 use bollard::Docker;
-use corediscover_catalog::schedule::application::UnitName;
-use corediscover_catalog::schedule::attachments::{BYTES_MAX, DIRECTORY};
+use corediscover_catalog::schedule::application::{BUNDLE_DIRECTORY, UnitName};
+use corediscover_catalog::schedule::attachments::DIRECTORY;
 use corediscover_host::files::{MODE_PRIVATE, read_at_most, remove_if_there, sync_folder, write_atomic};
 use corediscover_scheduler::guard::unmounted_disk;
 
 use super::data_directory::close_data_directory;
-use super::{now, read_file};
+use super::ownership::owner_of;
+use super::{now, read_file, sync};
 use crate::model::container::{ContainerFile, FILE};
+use crate::model::local::{Owner, SENT_BYTES_MAX, sent_directory};
 use crate::model::short_digest;
-use crate::model::translate::sent_directory;
 
 const ORIGINAL: &str = "original";
+const MANIFEST: &str = "manifest";
 const INHERIT: &str = "inherit";
 /// The executor writes all attachments of a unit within this time.
 const INSTALLATION_SECONDS: i64 = 1;
@@ -39,10 +42,15 @@ struct SentFile {
     target: String,
 }
 
+fn writable_paths(file: &ContainerFile) -> impl Iterator<Item = SentFile> {
+    let is_sent =
+        |source: &str| [DIRECTORY, BUNDLE_DIRECTORY].iter().any(|root| Path::new(source).starts_with(root));
+    let binds = file.binds().filter(move |bind| bind.is_writable && is_sent(bind.source));
+    binds.map(|bind| SentFile { attachment: bind.source.into(), target: bind.target.to_owned() })
+}
+
 fn writable_files(file: &ContainerFile) -> Vec<SentFile> {
-    let binds = file.binds().filter(|bind| bind.is_writable && Path::new(bind.source).starts_with(DIRECTORY));
-    let files = binds.map(|bind| SentFile { attachment: bind.source.into(), target: bind.target.to_owned() });
-    files.filter(|sent| sent.attachment.is_file()).collect()
+    writable_paths(file).filter(|sent| sent.attachment.is_file()).collect()
 }
 
 /// The files of the version that is installed now.
@@ -52,7 +60,7 @@ fn installed_files(name: &UnitName<'_>) -> Vec<SentFile> {
     writable_files(&file)
 }
 
-fn service_directory(name: &UnitName<'_>) -> PathBuf {
+pub(super) fn service_directory(name: &UnitName<'_>) -> PathBuf {
     Path::new(&sent_directory(name.application)).join(name.service)
 }
 
@@ -86,26 +94,41 @@ fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
 
 /// A copy without an original counts as changed, and so does one that cannot be read.
 fn is_changed(copy: &Path) -> bool {
-    let read = |path: &Path| read_at_most(path, BYTES_MAX as u64).ok().flatten();
+    let read = |path: &Path| read_at_most(path, SENT_BYTES_MAX).ok().flatten();
     read(copy).is_none_or(|content| Some(content) != read(&copy.with_added_extension(ORIGINAL)))
 }
 
-/// Makes the container mount a copy on disk of each writable file, and creates the missing copies.
+/// Makes the container mount a copy on disk of each writable path, and creates the missing copies.
 pub(super) async fn copy_to_disk(
     docker: &Docker,
     name: &UnitName<'_>,
     file: &mut ContainerFile,
 ) -> anyhow::Result<()> {
     let directory = service_directory(name).join(name.instance);
-    for SentFile { attachment, target } in writable_files(file) {
-        let path = directory.join(copy_name(&target));
-        if !path.exists() {
+    for SentFile { attachment, target } in Vec::from_iter(writable_paths(file)) {
+        let (path, ownership) = (directory.join(copy_name(&target)), file.owners.get(&target));
+        // The versions of earlier releases have no owners, and write to a directory among the attachments.
+        if !attachment.is_file() && ownership.is_none() {
+            continue;
+        }
+        let manifest = path.with_added_extension(MANIFEST);
+        if !(if attachment.is_file() { &path } else { &manifest }).exists() {
             if let Some(point) = unmounted_disk(&path)? {
                 bail!("the copy of {target} belongs on {point}, which is not mounted");
             }
             close_data_directory(docker).await?;
-            copy(&attachment, &path.with_added_extension(ORIGINAL))?;
-            copy(&attachment, &path)?;
+            let Owner { user, group } = owner_of(docker, file, ownership).await?;
+            if attachment.is_file() {
+                let original = path.with_added_extension(ORIGINAL);
+                copy(&attachment, &original)?;
+                ownership.map(|_| chown(&original, Some(user), Some(group))).transpose()?;
+                copy(&original, &path)?;
+            } else {
+                fs::create_dir_all(&path)?;
+                chown(&path, Some(user), Some(group))?;
+                fs::set_permissions(&path, Permissions::from_mode(ownership.map_or(0o755, |one| one.mode)))?;
+                sync::copy_once(&attachment, &path, &manifest)?;
+            }
         }
         file.replace_source(&target, &path.to_string_lossy());
     }
@@ -121,8 +144,18 @@ pub(super) async fn keep_changed(docker: &Docker, name: &UnitName<'_>) -> anyhow
         copy(&sent.attachment, &kept(time).join(copy_name(&sent.target)))?;
     }
     let own = directory.join(name.instance);
-    let is_copy = |path: &PathBuf| path.extension().is_none_or(|end| end != ORIGINAL && end != "partial");
-    let changed: Vec<PathBuf> = entries(&own).filter(|path| is_copy(path) && is_changed(path)).collect();
+    let is_copy = |path: &PathBuf| {
+        path.extension().is_none_or(|end| [ORIGINAL, MANIFEST, "partial"].iter().all(|other| end != *other))
+    };
+    let mut changed = Vec::new();
+    for path in entries(&own).filter(is_copy) {
+        let has_changes = if path.is_dir() {
+            sync::remove_unchanged(&path, &path.with_added_extension(MANIFEST))?
+        } else {
+            is_changed(&path)
+        };
+        changed.extend(has_changes.then_some(path));
+    }
     let settle = || {
         let kept = kept(now());
         for path in &changed {

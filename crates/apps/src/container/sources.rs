@@ -1,29 +1,29 @@
 //! Provides what a container needs before it starts: the image, the networks and the sources of its mounts.
 
-use std::fs::{self, OpenOptions};
+use std::fs::{self, File, Permissions};
 use std::io;
-use std::os::unix::fs::{OpenOptionsExt as _, lchown};
+use std::os::unix::fs::{PermissionsExt as _, lchown};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use bollard::Docker;
-use bollard::models::VolumeCreateRequest;
 use corediscover_catalog::network::DOCKER_LABEL;
 use corediscover_catalog::schedule::application::UnitName;
 use corediscover_host::hint::fault;
 use corediscover_host::program;
 
 use super::data_directory::close_data_directory;
-use super::{NOT_FOUND, TIMEOUT, has_status, images, sent_files};
+use super::ownership::owner_of;
+use super::{NOT_FOUND, TIMEOUT, has_status, images, machine_networks, sent_files};
 use crate::model::container::{ContainerFile, Membership, VolumeSettings};
-use crate::model::translate::DATA_DIRECTORY;
+use crate::model::local::{DATA_DIRECTORY, Owner};
 
 /// A new network reaches the machines shortly after the unit may.
 const NETWORK_WAIT: Duration = Duration::from_secs(30);
 
 pub(super) async fn provide_image(docker: &Docker, file: &ContainerFile) -> anyhow::Result<()> {
-    let image = file.create["Image"].as_str().unwrap_or_default();
+    let image = file.image();
     // The command line knows the logins, which the API would have to be given.
     if file.may_pull && has_status(&docker.inspect_image(image).await, NOT_FOUND) {
         program::run("docker", &["pull", "--quiet", "--", image], TIMEOUT).await?;
@@ -49,13 +49,13 @@ pub(super) async fn wait_for_networks(docker: &Docker, file: &ContainerFile) -> 
     for Membership { network, .. } in &file.networks {
         wait_for_network(docker, network).await?;
     }
-    Ok(())
+    machine_networks::provide(docker, &file.machine_networks).await
 }
 
 /// Docker would use an existing volume as it is, and ignore the wanted settings.
 pub(super) async fn check_volume_settings(docker: &Docker, file: &ContainerFile) -> anyhow::Result<()> {
     for volume in &file.volumes {
-        let name = volume["Name"].as_str().unwrap_or_default();
+        let name = volume.name.as_deref().unwrap_or_default();
         let found = docker.inspect_volume(name).await;
         if has_status(&found, NOT_FOUND) {
             continue;
@@ -80,9 +80,11 @@ pub(super) async fn provide_mounts(
     file: &ContainerFile,
 ) -> anyhow::Result<()> {
     for volume in &file.volumes {
-        let request: VolumeCreateRequest = serde_json::from_value(volume.clone())?;
-        let name = request.name.clone().unwrap_or_default();
-        docker.create_volume(request).await.with_context(|| format!("cannot create the volume {name}"))?;
+        let name = volume.name.as_deref().unwrap_or_default();
+        docker
+            .create_volume(volume.clone())
+            .await
+            .with_context(|| format!("cannot create the volume {name}"))?;
     }
     for path in &file.directories {
         fs::create_dir_all(path).with_context(|| format!("cannot create {path}"))?;
@@ -112,16 +114,19 @@ async fn create_data(docker: &Docker, name: &UnitName<'_>, file: &ContainerFile)
     let directories = file.data_directories.iter().map(|path| (Path::new(path), None));
     let files = file.data_files.iter().map(|(path, mode)| (Path::new(path), Some(*mode)));
     for (path, file_mode) in directories.chain(files) {
-        if let Some(bind) = file.binds().find(|bind| file_mode.is_some() && Path::new(bind.source) == path) {
+        let Some(bind) = file.binds().find(|bind| Path::new(bind.source) == path) else { continue };
+        if file_mode.is_some() {
             sent_files::inherit(name, bind.target, path)?;
         }
         if path.exists() {
             continue;
         }
-        let user = user(docker, file).await?;
-        let mut ids = user.split(':').map(|id| id.parse().ok());
-        let (owner, group) = (ids.next().flatten(), ids.next().flatten());
-        match create_empty(path, file_mode).and_then(|()| lchown(path, owner, group)) {
+        let ownership = file.owners.get(bind.target);
+        let Owner { user, group } = owner_of(docker, file, ownership).await?;
+        let mode = file_mode.or(ownership.map(|ownership| ownership.mode)).unwrap_or(0o755);
+        let created =
+            create_empty(path, file_mode.is_some()).and_then(|()| lchown(path, Some(user), Some(group)));
+        match created.and_then(|()| fs::set_permissions(path, Permissions::from_mode(mode))) {
             // Another service may share the path.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             other => other.with_context(|| format!("cannot create {}", path.display()))?,
@@ -130,22 +135,9 @@ async fn create_data(docker: &Docker, name: &UnitName<'_>, file: &ContainerFile)
     Ok(())
 }
 
-fn create_empty(path: &Path, file_mode: Option<u32>) -> io::Result<()> {
+fn create_empty(path: &Path, is_file: bool) -> io::Result<()> {
     path.parent().map_or(Ok(()), fs::create_dir_all)?;
-    match file_mode {
-        Some(mode) => OpenOptions::new().append(true).create_new(true).mode(mode).open(path).map(drop),
-        None => fs::create_dir(path),
-    }
-}
-
-/// The container's user as `USER[:GROUP]`, or an empty string for root.
-async fn user(docker: &Docker, file: &ContainerFile) -> anyhow::Result<String> {
-    if let Some(user) = file.create["User"].as_str() {
-        return Ok(user.to_owned());
-    }
-    let name = file.create["Image"].as_str().unwrap_or_default();
-    let image = docker.inspect_image(name).await.with_context(|| format!("cannot inspect {name}"))?;
-    Ok(image.config.and_then(|config| config.user).unwrap_or_default())
+    if is_file { File::create_new(path).map(drop) } else { fs::create_dir(path) }
 }
 
 async fn wait_for_network(docker: &Docker, name: &str) -> anyhow::Result<()> {

@@ -26,9 +26,12 @@ use super::draining::drain;
 use super::output::Attachment;
 use super::stop::{kill_if_running, stop_container, stop_other_writers};
 use super::watch::{DRAIN_TIME, Watcher, until_connected};
-use super::{NOT_FOUND, creation, has_status, now, parse, read_file, remove_container, sent_files, sources};
+use super::{
+    NOT_FOUND, creation, has_status, now, parse, read_file, remove_container, sent_files, sources, sync,
+};
 use crate::model::container::ContainerFile;
 use crate::model::unit::{Description, EXIT_STOPPED, version_of};
+use crate::workstation::host_name;
 
 /// The label with everything that Docker cannot change in an existing container.
 const LABEL: &str = "corediscover.version";
@@ -167,6 +170,7 @@ impl<'a> Supervisor<'a> {
     async fn prepare(&mut self) -> anyhow::Result<(Docker, bool)> {
         let (name, mut file) = (self.name, read_file(&self.name)?);
         file.resolve(&name);
+        file.expand_templates(&name, &host_name());
         let docker = until_connected(&name.unit()).await;
         self.wait_for_data(&docker).await?;
         let label = self.label(&docker, &file).await?;
@@ -190,23 +194,25 @@ impl<'a> Supervisor<'a> {
         sources::check_volume_settings(&docker, &file).await?;
         sources::provide_mounts(&docker, &name, &file).await?;
         stop_other_writers(&docker, &name.unit(), &self.stores).await?;
-        let stores_logs = file.create["HostConfig"]["LogConfig"]["Type"] != "none";
+        let stores_logs = file.stores_logs();
         // Docker creates the missing sources of mounts, so the container is created only after the guard's check.
         if let Some(container) = existing {
-            creation::rejoin_networks(&docker, &name, &container, &file.networks).await?;
+            creation::rejoin_networks(&docker, &name, &container, &file).await?;
         } else {
-            file.create["Labels"][LABEL] = label.into();
+            for warning in sync::sync_all(&name, &file)? {
+                self.console.note(&format!("warning: {warning}"));
+            }
+            file.set_label(LABEL, &label);
             creation::create(&docker, &name, file).await?;
         }
         Ok((docker, stores_logs))
     }
 
-    /// Docker ties a container to the id of the one whose network namespace it joins.
+    /// Docker ties a container to the id of the one whose namespace it joins.
     async fn label(&self, docker: &Docker, file: &ContainerFile) -> anyhow::Result<String> {
-        let mode = file.create["HostConfig"]["NetworkMode"].as_str().unwrap_or_default();
-        let Some(other) = mode.strip_prefix("container:") else { return Ok(self.record.version.clone()) };
+        let Some(other) = file.namespace_owner() else { return Ok(self.record.version.clone()) };
         let found = docker.inspect_container(other, None).await;
-        let id = found.with_context(|| format!("cannot join the network namespace of {other}"))?.id;
+        let id = found.with_context(|| format!("cannot join the namespace of {other}"))?.id;
         Ok(format!("{} {}", self.record.version, id.unwrap_or_default()))
     }
 

@@ -1,7 +1,6 @@
 //! Finds the names, routes, ports and networks that an application cannot have, because they are taken.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::collections::BTreeMap;
 
 use corediscover_catalog::network::Topology;
 use corediscover_catalog::schedule::application::UnitName;
@@ -11,76 +10,16 @@ use corediscover_scheduler::model::guard::GuardedStores;
 use corediscover_scheduler::model::unit_data::Store;
 
 use super::Problem;
-use super::exposure::Exposure;
+use super::adoption::Adoption;
+use super::exposure::{Exposure, MachinePort};
 use super::image::repository;
+use super::machine_facts::MachineFacts;
 use super::plan::Plan;
 use super::snapshot::Snapshot;
 use super::target::Target;
-use super::unit::Description;
+use super::unit::{Description, Sharing};
 
-/// The facts about one machine.
-#[derive(Debug, Clone, Default)]
-pub struct MachineFacts {
-    /// The protocol, the address and the port of each listening socket.
-    pub sockets: BTreeSet<(&'static str, IpAddr, u16)>,
-    /// The Docker networks that do not belong to the cluster.
-    pub local_networks: BTreeSet<String>,
-    pub has_proxy: bool,
-    /// The TCP ports that the proxy forwards. It keeps them open for a while after their service is gone.
-    pub proxy_ports: BTreeSet<u16>,
-}
-
-impl MachineFacts {
-    /// Prints the text that [`MachineFacts::parse`] reads. `ss` is not installed everywhere.
-    pub const SCRIPT: &'static str = r#"cd /proc/net || exit
-        grep -hs ' 0A ' tcp tcp6 | sed 's/^/tcp /'
-        grep -hs ' 07 ' udp udp6 | sed 's/^/udp /'
-        grep -hs '^listen tcp:' /run/corediscover-proxy/*.cfg
-        docker network ls --format 'network {{.Name}} {{.Label "corediscover.network"}}'"#;
-
-    pub fn parse(text: &str) -> Self {
-        let mut facts = Self::default();
-        for line in text.lines() {
-            match line.split_whitespace().collect::<Vec<_>>()[..] {
-                ["network", name] => drop(facts.local_networks.insert(name.to_owned())),
-                ["listen", name] => facts.proxy_ports.extend(name.trim_start_matches("tcp:").parse::<u16>()),
-                ["tcp", _, local, ..] => facts.sockets.extend(socket("tcp", local)),
-                ["udp", _, local, ..] => facts.sockets.extend(socket("udp", local)),
-                _ => {}
-            }
-        }
-        facts
-    }
-
-    fn occupies(&self, exposure: &Exposure, catalog: &BTreeMap<String, Vec<String>>) -> bool {
-        if let Some((port, "tcp")) = exposure.socket()
-            && self.proxy_ports.contains(&port)
-        {
-            let route = format!("urlprefix-:{port}");
-            let mut tags = catalog.values().filter(|tags| !is_marked(tags)).flatten();
-            return tags.any(|tag| tag.split(' ').next() == Some(&route));
-        }
-        let wanted = if let Exposure::Host { address, .. } = exposure { *address } else { None };
-        self.sockets.iter().any(|(protocol, address, port)| {
-            exposure.socket() == Some((*port, protocol))
-                && (address.is_unspecified() || wanted.is_none_or(|wanted| wanted == *address))
-        })
-    }
-}
-
-/// The kernel prints an address as little-endian words, on all architectures that corediscover supports.
-fn socket(protocol: &'static str, text: &str) -> Option<(&'static str, IpAddr, u16)> {
-    let (address, port) = text.split_once(':')?;
-    let bits = u128::from_str_radix(address, 16).ok()?;
-    let address: IpAddr = if address.len() == 8 {
-        Ipv4Addr::from_bits(u32::try_from(bits).ok()?.swap_bytes()).into()
-    } else {
-        let mut bytes = bits.to_be_bytes();
-        bytes.chunks_mut(4).for_each(<[u8]>::reverse);
-        Ipv6Addr::from(bytes).to_canonical()
-    };
-    Some((protocol, address, u16::from_str_radix(port, 16).ok()?))
-}
+const DNS_PORT: u16 = 53;
 
 /// The state of the cluster outside the scheduler's table.
 #[derive(Debug, Clone, Default)]
@@ -90,6 +29,20 @@ pub struct Surroundings {
     pub topology: Topology,
     /// By node name.
     pub machines: BTreeMap<String, MachineFacts>,
+}
+
+impl Surroundings {
+    /// Removes what ends with the containers that are being adopted.
+    pub fn remove_adopted(&mut self, target: &Target, adoption: &Adoption) {
+        for service in target.services.keys() {
+            self.catalog.remove(&target.unit(service, "").catalog_name());
+        }
+        if let Some(facts) = self.machines.get_mut(&adoption.node) {
+            let is_freed = |port: u16| adoption.running().any(|container| container.ports.contains(&port));
+            facts.listeners.retain(|listener| !is_freed(listener.socket.port));
+            facts.has_proxy |= adoption.has_waiting_proxy;
+        }
+    }
 }
 
 /// The clashes among the application's own services, and with other applications.
@@ -140,10 +93,10 @@ pub fn with_applications(target: &Target, snapshot: &Snapshot) -> Vec<Problem> {
                     "use another name. To share a volume, declare it `external`",
                 ));
             }
-            for (network, is_shared) in
-                description.networks.iter().filter(|_| other.application != own.application)
-            {
-                if !is_shared && theirs.networks.get(network) == Some(&false) {
+            for network in description.networks_that_are(Sharing::Private) {
+                if other.application != own.application
+                    && theirs.networks.get(network) == Some(&Sharing::Private)
+                {
                     let reason = format!("{owner} already has a private network with the name {network}");
                     problems.push(Problem::in_service(
                         service,
@@ -182,7 +135,7 @@ pub fn with_other_writers(target: &Target, plan: &Plan, snapshot: &Snapshot) -> 
         let starts_on = |node: &String| {
             let mut starting = part.replicas.iter().filter(|wanted| !wanted.is_stored);
             starting.any(|wanted| {
-                wanted.home.as_ref() == Some(node)
+                wanted.node.as_ref() == Some(node)
                     || (own.rules.global && snapshot.meets_constraints(own, node))
             })
         };
@@ -286,15 +239,19 @@ pub fn with_surroundings(
                 ));
             }
             let may_run_on = |node: &String| {
-                part.replicas.iter().any(|wanted| wanted.home.as_ref().is_none_or(|home| home == node))
+                part.replicas.iter().any(|wanted| wanted.node.as_ref().is_none_or(|own| own == node))
             };
             let mut machines = found.machines.iter().filter(|(node, _)| {
                 !exposure.is_host() || (may_run_on(node) && snapshot.meets_constraints(description, node))
             });
-            if let Some(((node, _), (port, protocol))) =
+            if let Some(((node, _), MachinePort { port, protocol })) =
                 machines.find(|(_, facts)| facts.occupies(exposure, &found.catalog)).zip(exposure.socket())
             {
-                let fix = "publish another port, or stop that program; `ss -lntup` on the machine shows it";
+                let fix = if port == DNS_PORT {
+                    "containers need the machine's own resolver, so publish the port on one address, as in 192.0.2.1:53:53/udp"
+                } else {
+                    "publish another port, or stop that program; `ss -lntup` on the machine shows it"
+                };
                 problems.push(problem(format!("port {port}/{protocol} is already in use on {node}"), fix));
             }
         }

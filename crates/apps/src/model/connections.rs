@@ -139,12 +139,13 @@ impl Drain {
 #[cfg(test)]
 mod tests {
     use super::{Description, Drain};
+    use crate::model::unit::Sharing;
 
     fn drain(is_in_place: bool) -> Drain {
         Drain::new(&Description {
             is_in_place,
             drain_seconds: 30,
-            networks: [("default".to_owned(), false)].into(),
+            networks: [("default".to_owned(), Sharing::Private)].into(),
             ..Description::default()
         })
     }

@@ -11,7 +11,7 @@ use super::container::VolumeSettings;
 use super::image::repository;
 use super::snapshot::Snapshot;
 use super::target::{Service, Target};
-use super::unit::Description;
+use super::unit::{Description, anchor_name};
 
 /// A sent file that a running container has changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,11 +70,11 @@ impl LeftBehind {
     pub fn all(before: &Target, target: &Target, snapshot: &Snapshot) -> BTreeSet<Self> {
         let is_used = |store: &Store| {
             let mut descriptions = target.services.values().map(|service| &service.description);
-            descriptions.any(|description| description.stores("1").any(|(other, _)| other.contains(store)))
+            descriptions.any(|description| description.stores("1").any(|other| other.contains(store)))
         };
         let written = before.services.values().flat_map(|service| service.description.written("1"));
         let left = written.filter(|store| !is_used(store)).map(|store| {
-            let anchor = super::unit::anchor(&target.application, &store, false).0;
+            let anchor = anchor_name(&target.application, &store);
             Self { node: snapshot.overview.pins.get(&anchor).map(|pin| pin.node.clone()), store }
         });
         left.collect()

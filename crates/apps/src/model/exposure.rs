@@ -16,6 +16,12 @@ pub enum Exposure {
     Host { address: Option<IpAddr>, port: u16, protocol: String, target: u16 },
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct MachinePort<'a> {
+    pub port: u16,
+    pub protocol: &'a str,
+}
+
 impl Exposure {
     pub(super) fn encode(&self) -> String {
         match self {
@@ -42,11 +48,11 @@ impl Exposure {
         })
     }
 
-    /// The container's port, and the tag that requests the route from the proxy.
-    pub fn tag(&self) -> Option<(u16, String)> {
+    /// The tag that requests the route from the proxy.
+    pub fn tag(&self) -> Option<String> {
         match self {
-            Self::Route { route, target } => Some((*target, format!("urlprefix-{route}"))),
-            Self::Port { port, target } => Some((*target, format!("urlprefix-:{port} proto=tcp"))),
+            Self::Route { route, .. } => Some(format!("urlprefix-{route}")),
+            Self::Port { port, .. } => Some(format!("urlprefix-:{port} proto=tcp")),
             Self::Host { .. } => None,
         }
     }
@@ -57,11 +63,11 @@ impl Exposure {
         *target
     }
 
-    /// The fixed port that it occupies on a machine, with the protocol.
-    pub fn socket(&self) -> Option<(u16, &str)> {
+    /// The fixed port that it occupies on a machine.
+    pub fn socket(&self) -> Option<MachinePort<'_>> {
         match self {
-            Self::Port { port, .. } => Some((*port, "tcp")),
-            Self::Host { port: port @ 1.., protocol, .. } => Some((*port, protocol)),
+            Self::Port { port, .. } => Some(MachinePort { port: *port, protocol: "tcp" }),
+            Self::Host { port: port @ 1.., protocol, .. } => Some(MachinePort { port: *port, protocol }),
             _ => None,
         }
     }

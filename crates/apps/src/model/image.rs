@@ -1,17 +1,54 @@
 //! Chooses the reference under which all replicas run the same image.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use corediscover_catalog::schedule::inventory::normalize_reference;
-use serde_json::Value;
+use serde::Deserialize;
+use serde_json::{Value, json};
 
-use super::compose::{entries, texts};
 use super::short_digest;
 
 /// The registry of the images that `deploy` pushes. RFC 2606 reserves the name, so no stranger can serve them.
 const PUSHED_PREFIX: &str = "app.invalid/";
 /// The repository of the tags that mark the images that were pulled for applications. A pushed image has no such path.
 pub const PULLED: &str = "app.invalid/pulled/image";
+
+/// The output of `docker image inspect`.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Inspection {
+    pub id: Option<String>,
+    pub repo_digests: Option<Vec<String>>,
+    /// Only containerd's image store has it.
+    pub descriptor: Option<Value>,
+    pub architecture: Option<String>,
+    #[serde(rename = "RootFS")]
+    pub root_fs: RootFs,
+    pub config: Option<ImageConfig>,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct RootFs {
+    pub layers: Option<Vec<String>>,
+}
+
+/// Only the keys of `volumes` are read. The other values go into a digest, exactly as Docker has printed them.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ImageConfig {
+    cmd: Value,
+    entrypoint: Value,
+    env: Value,
+    exposed_ports: Value,
+    healthcheck: Value,
+    labels: Value,
+    shell: Value,
+    stop_signal: Value,
+    user: Value,
+    volumes: Option<BTreeMap<String, Value>>,
+    working_dir: Value,
+}
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Image {
@@ -34,7 +71,7 @@ impl Image {
     }
 
     /// An image of the workstation, from the output of `docker image inspect`.
-    pub fn to_push(source: &str, application: &str, inspection: &Value) -> Self {
+    pub fn to_push(source: &str, application: &str, inspection: &Inspection) -> Self {
         let words =
             application.split(|one: char| !one.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
         let name = words.collect::<Vec<_>>().join("-").to_ascii_lowercase();
@@ -43,15 +80,15 @@ impl Image {
     }
 
     /// An image that only machines have.
-    pub fn without_registry(source: &str, inspection: &Value) -> Self {
+    pub fn without_registry(source: &str, inspection: &Inspection) -> Self {
         Self { volumes: volumes(inspection), content: Some(content(inspection)), ..Self::unresolved(source) }
     }
 
     /// An image of a machine, with the digest that Docker lists for it. See [`has_local_digest`].
-    pub fn on_machine(source: &str, inspection: &Value) -> Self {
+    pub fn on_machine(source: &str, inspection: &Inspection) -> Self {
         let image = Self { volumes: volumes(inspection), ..Self::unresolved(source) };
         let own = repository(source);
-        let digests = texts(&inspection["RepoDigests"]);
+        let digests = inspection.repo_digests.as_deref().unwrap_or_default();
         let exact = digests.iter().find(|digest| own == repository(digest));
         // Docker omits its default registry and namespace from the names that it lists.
         let shortened = || digests.iter().find(|digest| own.ends_with(&format!("/{}", repository(digest))));
@@ -73,10 +110,9 @@ impl Image {
 
 /// Whether Docker has computed the image's digest itself. containerd's image store does that for every image, so the
 /// digest does not show that a registry has it.
-pub fn has_local_digest(inspection: &Value) -> bool {
-    let id = inspection["Id"].as_str().unwrap_or("no id");
-    inspection["Descriptor"].is_object()
-        || texts(&inspection["RepoDigests"]).iter().any(|digest| digest.ends_with(id))
+pub fn has_local_digest(inspection: &Inspection) -> bool {
+    let is_own = |id: &String| inspection.repo_digests.iter().flatten().any(|digest| digest.ends_with(id));
+    inspection.descriptor.is_some() || inspection.id.as_ref().is_some_and(is_own)
 }
 
 /// Whether Docker lists the reference `written` as `listed`, which omits its default registry and namespace.
@@ -111,18 +147,42 @@ pub fn repository(reference: &str) -> &str {
     name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(repository, _)| repository)
 }
 
-fn volumes(inspection: &Value) -> BTreeSet<String> {
-    entries(&inspection["Config"]["Volumes"]).map(|(path, _)| path.to_owned()).collect()
+fn volumes(inspection: &Inspection) -> BTreeSet<String> {
+    inspection.config.iter().flat_map(|config| &config.volumes).flat_map(BTreeMap::keys).cloned().collect()
 }
 
 /// The id of an image differs between Docker's two image stores, and includes the time of the build.
-fn content(inspection: &Value) -> String {
-    let settings =
-        "Cmd Entrypoint Env ExposedPorts Healthcheck Labels Shell StopSignal User Volumes WorkingDir";
-    let values = settings.split(' ').map(|key| &inspection["Config"][key]);
-    let parts = values.chain([&inspection["RootFS"]["Layers"], &inspection["Architecture"]]);
+fn content(inspection: &Inspection) -> String {
+    let ImageConfig {
+        cmd,
+        entrypoint,
+        env,
+        exposed_ports,
+        healthcheck,
+        labels,
+        shell,
+        stop_signal,
+        user,
+        volumes,
+        working_dir,
+    } = inspection.config.clone().unwrap_or_default();
+    let parts = [
+        cmd,
+        entrypoint,
+        env,
+        exposed_ports,
+        healthcheck,
+        labels,
+        shell,
+        stop_signal,
+        user,
+        json!(volumes),
+        working_dir,
+        json!(inspection.root_fs.layers),
+        json!(inspection.architecture),
+    ];
     let part = |value: &Value| if value == "" { "null\n".to_owned() } else { format!("{value}\n") };
-    short_digest(&parts.map(part).collect::<String>(), 16)
+    short_digest(&parts.iter().map(part).collect::<String>(), 16)
 }
 
 #[cfg(test)]
@@ -139,8 +199,10 @@ mod tests {
 
     #[test]
     fn tag_is_replaced_only_by_a_digest_of_the_same_repository() {
-        let inspection =
-            json!({"RepoDigests": ["other@sha256:0", "a.test:5000/other@sha256:1", "web@sha256:2"]});
+        let inspection = serde_json::from_value(
+            json!({"RepoDigests": ["other@sha256:0", "a.test:5000/other@sha256:1", "web@sha256:2"]}),
+        )
+        .unwrap();
         for (source, wanted) in [
             ("web:1", "web@sha256:2"),
             ("hub.test/library/web", "web@sha256:2"),

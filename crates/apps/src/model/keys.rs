@@ -3,9 +3,10 @@
 use serde_json::Value;
 
 use super::Problem;
-use super::compose::{Project, entries, is_unset, items};
+use super::compose::{Project, is_unset};
 
 const EXTENSIONS: &str = "x-routes x-proxy-protocol x-drain x-job x-pinned x-restart-unhealthy x-shared";
+const TOGETHER: &str = "x-together";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Support {
@@ -57,14 +58,18 @@ const SERVICE_KEYS: &[(&str, Support)] = &[
     (
         "volumes.type volumes.source volumes.target volumes.read_only volumes.consistency volumes.tmpfs \
          volumes.bind.selinux volumes.bind.propagation volumes.bind.create_host_path volumes.volume.nocopy",
-        Used("Data pins the service to its machine. Small local files travel with the service."),
+        Used("Data pins the service to its machine. Local files travel with the service."),
     ),
+    ("volumes_from", Used("It must name a service of the project.")),
     (
         "secrets configs",
         Used("They travel with the service. `uid`, `gid` and `mode` apply, and the default mode is 0444."),
     ),
-    ("network_mode", Used("`host`, `none`, `bridge` and `service:NAME` work.")),
-    ("ipc pid", Used("They cannot name another service or container.")),
+    (
+        "network_mode",
+        Used("`host`, `none`, `bridge`, and the name of a service or container of the project work."),
+    ),
+    ("ipc pid", Used("A service can join the namespaces of one other service, and stays on its machine.")),
     ("scale deploy.replicas deploy.mode", Used("Replicas are spread over the machines.")),
     (
         "deploy.endpoint_mode",
@@ -104,15 +109,12 @@ const SERVICE_KEYS: &[(&str, Support)] = &[
     ("cpu_count cpu_percent credential_spec isolation", Ignored("it is for Windows containers")),
     ("networks.*.priority", Ignored("networks are connected in the order of their names")),
     (
-        "networks.*.ipv4_address networks.*.ipv6_address networks.*.link_local_ips networks.*.mac_address mac_address",
-        Refused("a replica's address depends on its machine", "remove the key, and use the service's name"),
+        "networks.*.ipv4_address networks.*.ipv6_address networks.*.link_local_ips networks.*.mac_address",
+        Used("The network then exists only on one machine, with all of its services."),
     ),
     (
-        "volumes_from",
-        Refused(
-            "the other container may be on another machine",
-            "list the same named volume in both services",
-        ),
+        "mac_address",
+        Refused("Docker has deprecated it", "move the key into the service's entry for one network"),
     ),
     (
         "external_links",
@@ -135,10 +137,11 @@ const SERVICE_KEYS: &[(&str, Support)] = &[
 
 const OTHER_KEYS: &[(&str, Support)] = &[
     ("name version include", Used("As in Compose.")),
+    (TOGETHER, Used("It keeps all services on one machine.")),
     (
-        "networks.*.name networks.*.external networks.*.driver networks.*.attachable",
+        "networks.*.name networks.*.external networks.*.driver networks.*.attachable networks.*.internal",
         Used(
-            "Each network spans the cluster. The driver is `bridge` or `overlay`. An external network is created if necessary.",
+            "A network spans the cluster, unless its driver is neither `bridge` nor `overlay`. An external one is then created if necessary.",
         ),
     ),
     (
@@ -155,16 +158,9 @@ const OTHER_KEYS: &[(&str, Support)] = &[
     ),
     (
         "networks.*.ipam networks.*.driver_opts networks.*.labels networks.*.enable_ipv4 networks.*.enable_ipv6",
-        Ignored("the cluster configures its networks, with IPv4 addresses from its own range"),
+        Ignored("the cluster configures the networks that span it. It applies to a network on one machine"),
     ),
     ("secrets.*.labels configs.*.labels", Ignored("only Swarm applies it")),
-    (
-        "networks.*.internal",
-        Refused(
-            "the cluster cannot prevent a network's containers from connecting to the outside",
-            "remove the key; other containers and hosts still cannot connect to the network",
-        ),
-    ),
     (
         "secrets.*.external configs.*.external",
         Refused("the cluster has no store of Swarm's objects", "use `file:` or `environment:`"),
@@ -174,15 +170,19 @@ const OTHER_KEYS: &[(&str, Support)] = &[
 /// Returns a note for each key that has no effect, and adds a problem for each key that is refused.
 pub fn check(project: &Project, problems: &mut Vec<Problem>) -> Vec<String> {
     let mut walk = Walk { rows: SERVICE_KEYS, notes: Vec::new(), problems };
-    for (name, service) in project.services() {
+    for (name, service) in project.document.get("services").into_iter().flat_map(entries) {
         walk.visit(&format!("services.{name}."), &[], service);
     }
     walk.rows = OTHER_KEYS;
-    for (key, value) in entries(&project.model).filter(|(key, _)| *key != "services") {
+    for (key, value) in entries(&project.document).filter(|(key, _)| *key != "services") {
         walk.visit_key("", &[key], value);
     }
     walk.notes.dedup();
     walk.notes
+}
+
+fn entries(value: &Value) -> impl Iterator<Item = (&str, &Value)> {
+    value.as_object().into_iter().flatten().map(|(key, value)| (key.as_str(), value))
 }
 
 struct Walk<'a> {
@@ -193,7 +193,7 @@ struct Walk<'a> {
 
 impl Walk<'_> {
     fn visit(&mut self, root: &str, path: &[&str], value: &Value) {
-        for item in items(value) {
+        for item in value.as_array().into_iter().flatten() {
             self.visit(root, path, item);
         }
         for (key, value) in entries(value) {
@@ -202,7 +202,11 @@ impl Walk<'_> {
     }
 
     fn visit_key(&mut self, root: &str, path: &[&str], value: &Value) {
-        if is_unset(value) {
+        // `false` is a choice for our own switches, so a misspelled one is reported too.
+        if is_unset(value)
+            && !(value.is_boolean() && path.last().is_some_and(|key| key.starts_with("x-")))
+            && !has_extension(value)
+        {
             return;
         }
         let place = format!("{root}{}", path.join("."));
@@ -229,8 +233,9 @@ impl Walk<'_> {
                 ));
             }
             None if path.last().is_some_and(|key| key.starts_with("x-")) => {
-                // Outside the services, such keys usually hold YAML anchors.
-                let meant = path.last().filter(|_| !root.is_empty()).and_then(|key| intended_extension(key));
+                // Outside the services, a map usually holds a YAML anchor.
+                let is_anchor = root.is_empty() && value.is_object();
+                let meant = path.last().filter(|_| !is_anchor).and_then(|key| intended_extension(key));
                 self.notes
                     .extend(meant.map(|meant| format!("{place}: it has no effect; did you mean {meant}?")));
             }
@@ -244,8 +249,19 @@ fn intended_extension(key: &str) -> Option<String> {
     if let Some(option @ ("allow" | "timeout")) = key.strip_prefix("x-") {
         return Some(format!("`{option}` in an entry of x-routes"));
     }
-    let similar = EXTENSIONS.split(' ').find(|known| strsim::osa_distance(known, key) <= 1)?;
-    Some(if similar == key { format!("{key} directly in the service") } else { similar.to_owned() })
+    let is_similar = |known: &&str| {
+        strsim::osa_distance(known, &key.replace('_', "-")) <= 1
+            || (key.len() >= "x-pin".len() && known.starts_with(key))
+    };
+    Some(match EXTENSIONS.split(' ').chain([TOGETHER]).find(is_similar)? {
+        TOGETHER => format!("{TOGETHER} at the top level of the file"),
+        similar if similar == key => format!("{key} directly in the service"),
+        similar => similar.to_owned(),
+    })
+}
+
+fn has_extension(value: &Value) -> bool {
+    entries(value).any(|(key, inner)| key.starts_with("x-") || has_extension(inner))
 }
 
 /// The page `docs/compose-keys.md`.

@@ -1,17 +1,24 @@
 //! The decisions about applications, without I/O.
 
+pub mod adoption;
+pub mod changes;
 pub mod clashes;
 pub mod compose;
 pub mod connections;
 pub mod container;
 pub mod data;
 pub mod exposure;
-pub mod homes;
 pub mod image;
 pub mod keys;
+pub mod local;
+pub mod machine_call;
+pub mod machine_facts;
 pub mod machine_request;
+pub mod pinning;
 pub mod plan;
+pub mod plan_summary;
 pub mod record;
+pub mod resources;
 pub mod restart;
 pub mod rollout;
 pub mod running;
@@ -26,7 +33,9 @@ pub mod unit;
 
 use std::fmt;
 
-pub const SERVICES_MAX: usize = 64;
+use corediscover_base::table::visible;
+
+pub const SERVICES_MAX: usize = 128;
 /// The number of replicas in one application.
 pub const REPLICAS_MAX: u32 = corediscover_catalog::schedule::application::REPLICAS_MAX;
 /// The number of mounts in one application. A plan compares each mount with all others.
@@ -52,8 +61,25 @@ impl Problem {
     }
 }
 
+/// A SHA-256 in hexadecimal.
+pub fn hex_digest(bytes: &[u8]) -> String {
+    let digest = ring::digest::digest(&ring::digest::SHA256, bytes);
+    digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
 /// The first hexadecimal digits of a SHA-256.
 pub fn short_digest(text: &str, digits: usize) -> String {
-    let digest = ring::digest::digest(&ring::digest::SHA256, text.as_bytes());
-    digest.as_ref().iter().take(digits / 2).map(|byte| format!("{byte:02x}")).collect()
+    hex_digest(text.as_bytes())[..digits].to_owned()
+}
+
+/// Lists a few names for a message, and counts the others.
+pub fn enumerate(names: impl Iterator<Item: AsRef<str>>) -> String {
+    const SHOWN_MAX: usize = 8;
+    let mut names = names.fuse();
+    let shown: Vec<String> =
+        names.by_ref().take(SHOWN_MAX).map(|name| visible(name.as_ref()).to_string()).collect();
+    match names.count() {
+        0 => shown.join(", "),
+        others => format!("{} and {others} more", shown.join(", ")),
+    }
 }

@@ -41,6 +41,12 @@ pub struct Revision {
     pub time: i64,
     /// The command, such as `deploy` or `scale web=3`.
     pub action: String,
+    /// The operator who has run the command.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub user: String,
+    /// The git commit of the project; empty if there is none.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub commit: String,
     pub outcome: Outcome,
     /// The cause of a failure.
     pub reason: String,
@@ -129,20 +135,17 @@ impl Record {
         }
     }
 
-    /// The revision for these services. A repeated command continues the last one, so that its jobs do not run twice.
-    pub fn next(&self, action: &str, services: BTreeMap<String, ServiceState>, time: i64) -> Revision {
+    /// Numbers a new revision. A repeated command continues the last one, so that its jobs do not run twice.
+    pub fn next(&self, new: Revision) -> Revision {
         match self.revisions.last() {
-            Some(last) if last.services == services && last.outcome == Outcome::Succeeded => last.clone(),
-            Some(last) if last.services == services => {
-                Revision { time, outcome: Outcome::Unfinished, reason: String::new(), ..last.clone() }
-            }
-            last => Revision {
-                number: last.map_or(1, |last| last.number.saturating_add(1)),
-                time,
-                action: action.to_owned(),
-                services,
-                ..Revision::default()
+            Some(last) if last.services == new.services && last.outcome == Outcome::Succeeded => last.clone(),
+            Some(last) if last.services == new.services => Revision {
+                number: last.number,
+                action: last.action.clone(),
+                finished_jobs: last.finished_jobs.clone(),
+                ..new
             },
+            last => Revision { number: last.map_or(1, |last| last.number.saturating_add(1)), ..new },
         }
     }
 

@@ -30,7 +30,7 @@ pub fn plan(application: &str, services: &[String], snapshot: &Snapshot) -> BTre
         let restart = restarts.entry(name.service.to_owned()).or_default();
         if name.replica().is_some_and(|(_, number)| number == STAND_IN) {
             let unit = SignedUnit { name: name.unit(), ..SignedUnit::default() };
-            restart.stand_in = Some(Wanted { unit, home: None, is_stored: true });
+            restart.stand_in = Some(Wanted { unit, node: None, is_stored: true });
         } else {
             restart.units.push(name.unit());
         }

@@ -104,6 +104,13 @@ impl Snapshot {
         self.trusted_text(&name.unit()).filter(|_| !name.instance.starts_with(RUN_PREFIX)).map(version_of)
     }
 
+    /// The trusted units that store earlier decisions. The first decision in this list stays in effect.
+    pub fn decisions(&self, application: &str) -> Vec<Description> {
+        let versions = self.versions(application).into_iter().map(|(_, version)| version);
+        let anchors = self.anchors(application).filter(|(name, _)| !self.untrusted.contains(*name));
+        versions.chain(anchors.map(|(_, anchor)| anchor)).cloned().collect()
+    }
+
     /// The trusted versions of an application, with their services. Those that run come first, and then the newest.
     pub fn versions<'a>(&'a self, application: &'a str) -> Vec<(&'a str, &'a Description)> {
         let mut units: Vec<_> =

@@ -12,11 +12,9 @@ use corediscover_scheduler::model::progress::{Progress, progress};
 use serde::Serialize;
 
 use super::machine_request::ContainerReport;
-use super::plan::{Action, Plan};
 use super::record::{Outcome, Record, Revision};
 use super::restart::STAND_IN;
 use super::snapshot::Snapshot;
-use super::target::Target;
 
 /// A table with a header. Empty cells get a dash.
 pub fn table<const N: usize>(header: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
@@ -42,57 +40,6 @@ pub fn is_outdated(overview: &Overview, unit: &str) -> bool {
             && other.replica().zip(own.replica()).is_some_and(|((theirs, _), (ours, _))| theirs != ours)
             && view.version > own_view.version
     })
-}
-
-#[derive(Debug, Clone, Serialize)]
-pub struct PlanRow {
-    pub service: String,
-    pub action: Action,
-    pub replicas: u32,
-    pub image: String,
-    /// The machines of a pinned service.
-    pub pinned_to: BTreeSet<String>,
-    pub endpoints: Vec<String>,
-    #[serde(skip)]
-    is_global: bool,
-    /// Without a cluster, a pinned service has no machine yet.
-    #[serde(rename = "pinned")]
-    is_pinned: bool,
-}
-
-impl PlanRow {
-    pub fn all(plan: &Plan, target: &Target) -> Vec<Self> {
-        let rows = plan.services.iter().map(|(name, part)| {
-            let service = target.services.get(name);
-            let state = service.map(|service| service.state.clone()).unwrap_or_default();
-            Self {
-                service: name.clone(),
-                action: part.action,
-                replicas: state.replicas,
-                image: state.image,
-                pinned_to: part.replicas.iter().filter_map(|wanted| wanted.home.clone()).collect(),
-                endpoints: state.endpoints,
-                is_pinned: service.is_some_and(|service| service.description.rules.pinned),
-                is_global: service.is_some_and(|service| service.description.rules.global),
-            }
-        });
-        rows.collect()
-    }
-
-    pub fn table(rows: &[Self]) -> String {
-        let cells = rows.iter().map(|row| {
-            let replicas = if row.is_global && row.replicas > 0 {
-                "global".to_owned()
-            } else {
-                row.replicas.to_string()
-            };
-            let homes = row.pinned_to.iter().map(String::as_str).collect::<Vec<_>>().join(",");
-            let homes = if homes.is_empty() && row.is_pinned { "one machine".to_owned() } else { homes };
-            let action = format!("{:?}", row.action).to_lowercase();
-            [row.service.clone(), action, replicas, row.image.clone(), homes, row.endpoints.join(", ")]
-        });
-        table(["SERVICE", "ACTION", "REPLICAS", "IMAGE", "PINNED TO", "PUBLIC"], cells)
-    }
 }
 
 /// One copy of a replica or job.
@@ -238,6 +185,8 @@ pub struct HistoryRow {
     pub revision: u64,
     pub time: String,
     pub action: String,
+    pub user: String,
+    pub commit: String,
     pub outcome: &'static str,
     pub reason: String,
     /// The services that differ from the revision that was in effect before, if the record still has it.
@@ -261,6 +210,8 @@ impl HistoryRow {
                 revision: revision.number,
                 time: jiff::Timestamp::from_second(revision.time).unwrap_or_default().to_string(),
                 action: revision.action.clone(),
+                user: revision.user.clone(),
+                commit: revision.commit.clone(),
                 outcome: revision.outcome.word(),
                 reason: revision.reason.clone(),
                 changed: names.filter(differs).cloned().collect(),
@@ -278,8 +229,16 @@ impl HistoryRow {
             } else {
                 format!("{}: {}", row.outcome, row.reason)
             };
-            [row.revision.to_string(), row.time.clone(), row.action.clone(), changed, outcome]
+            [
+                row.revision.to_string(),
+                row.time.clone(),
+                row.user.clone(),
+                row.commit.clone(),
+                row.action.clone(),
+                changed,
+                outcome,
+            ]
         });
-        table(["REVISION", "TIME", "COMMAND", "CHANGED", "OUTCOME"], cells)
+        table(["REVISION", "TIME", "USER", "COMMIT", "COMMAND", "CHANGED", "OUTCOME"], cells)
     }
 }

@@ -46,7 +46,7 @@ impl Service {
     pub(super) fn shares_data_with(&self, other: &Self) -> bool {
         self.description
             .stores("1")
-            .any(|(own, _)| other.description.stores("1").any(|(theirs, _)| own.overlaps(&theirs)))
+            .any(|own| other.description.stores("1").any(|theirs| own.overlaps(&theirs)))
     }
 }
 

@@ -13,13 +13,14 @@ use corediscover_scheduler::operations::sealing::Sealer;
 use corediscover_scheduler::operations::signers::own_key;
 use corediscover_scheduler::signing::check_signers;
 
+use super::bundles;
 use super::remote::Remote;
 use super::submission::{self, Signed};
 use crate::model::machine_request::{self, PulledImage};
 use crate::model::plan::Wanted;
 use crate::model::record::Record;
 use crate::model::snapshot::Snapshot;
-use crate::model::unit::application_of;
+use crate::model::unit::{Sharing, application_of};
 use crate::relay::Request;
 
 /// After this time, the unit of an `app run` counts as abandoned.
@@ -83,12 +84,12 @@ pub(super) fn remove_versions(
     let images = removed().map(|description| &description.image).filter(|image| image.is_pushed());
     let mut images: BTreeSet<&str> = images.map(|image| image.reference.as_str()).collect();
     images.retain(|reference| others().all(|other| other.image.reference != *reference));
-    let networks =
-        removed().flat_map(|description| &description.networks).filter(|(_, is_shared)| !**is_shared);
-    let mut networks: BTreeSet<&String> = networks.map(|(name, _)| name).collect();
+    let networks = removed().flat_map(|description| description.networks_that_are(Sharing::Private));
+    let mut networks: BTreeSet<&String> = networks.collect();
     networks.retain(|name| others().all(|other| !other.networks.contains_key(*name)));
 
     submission::destroy(remote, &snapshot.overview, units.iter().cloned())?;
+    bundles::prune(remote, snapshot, units, console);
     if !images.is_empty() {
         remote.cluster.change(
             images
@@ -150,9 +151,10 @@ pub(super) fn sign_again(
             && overview.pins.get(&file.name).is_none_or(|pin| pin.problem.is_none())
             && check_signers(file, &overview.cluster, std::slice::from_ref(&key.public)).is_err()
     });
-    let home = |name: &String| overview.pins.get(name).map(|pin| pin.node.clone());
-    let wanted: Vec<Wanted> =
-        files.map(|file| Wanted { unit: file.clone(), home: home(&file.name), is_stored: false }).collect();
+    let pinned_node = |name: &String| overview.pins.get(name).map(|pin| pin.node.clone());
+    let wanted: Vec<Wanted> = files
+        .map(|file| Wanted { unit: file.clone(), node: pinned_node(&file.name), is_stored: false })
+        .collect();
     let states = wanted.iter().map(|wanted| (wanted, overview.units[&wanted.unit.name].desired));
     Signed::new(remote, overview, states, &Sealer::default(), console)?.store(remote, overview, &wanted)
 }

@@ -11,13 +11,15 @@ use corediscover_scheduler::model::guard::{self, CopyReport};
 use corediscover_scheduler::model::unit_data::Store;
 use corediscover_scheduler::operations::cluster::Cluster;
 use corediscover_scheduler::operations::signers::KeyFiles;
-use serde_json::Value;
+use serde::Deserialize;
 
 use super::process::Process;
-use crate::model::clashes::MachineFacts;
 use crate::model::container::VolumeSettings;
-use crate::model::homes::Findings;
+use crate::model::image::Inspection;
+use crate::model::machine_call::{Call, Reply};
+use crate::model::machine_facts::MachineFacts;
 use crate::model::machine_request::{self, Reports};
+use crate::model::pinning::Findings;
 use crate::relay::Request;
 
 /// One command's connection to the machines of a cluster.
@@ -80,7 +82,7 @@ pub(super) trait Host {
     fn relay(&self, request: &Request) -> anyhow::Result<String>;
 
     /// The output of `docker image inspect`. A missing image is an error.
-    fn inspect_image(&self, reference: &str) -> anyhow::Result<Value>;
+    fn inspect_image(&self, reference: &str) -> anyhow::Result<Inspection>;
 
     /// Pulls an image, and marks it as ours if it is new. `config` is a `config.json` for Docker with the operator's login.
     fn pull(
@@ -94,7 +96,7 @@ pub(super) trait Host {
     fn default_registry(&self) -> anyhow::Result<String>;
 
     /// The field `State` of `docker container inspect`. A missing container is an error.
-    fn container_state(&self, container: &str) -> anyhow::Result<Value>;
+    fn container_state(&self, container: &str) -> anyhow::Result<ContainerState>;
 
     /// The end of a unit's log from the last `seconds`, in journalctl's format `short`.
     fn journal(&self, unit: &str, seconds: i64) -> anyhow::Result<String>;
@@ -105,6 +107,9 @@ pub(super) trait Host {
     /// Sends a request about the machine's containers. A machine with release 0.4 ignores it.
     fn containers(&self, request: &machine_request::Request) -> anyhow::Result<Reports>;
 
+    /// Returns `None` if the machine's release has no calls.
+    fn call(&self, call: &Call, payload: &[u8]) -> anyhow::Result<Option<Reply>>;
+
     /// The settings of those of these volumes that exist.
     fn volume_settings(&self, names: &[&str]) -> anyhow::Result<BTreeMap<String, VolumeSettings>>;
 
@@ -113,6 +118,26 @@ pub(super) trait Host {
 
     /// Deletes a volume or path if it exists. The deletion of a volume fails while a container uses it.
     fn delete_store(&self, store: &Store) -> anyhow::Result<Completion>;
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct ContainerState {
+    pub running: bool,
+    pub health: Option<HealthState>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct HealthState {
+    pub status: String,
+    pub log: Option<Vec<CheckResult>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct CheckResult {
+    pub output: String,
 }
 
 /// The result of a command that a machine has run. A lost connection is an `Err` instead.

@@ -9,10 +9,10 @@ use corediscover_host::hint::causes;
 use super::connection::Host;
 use super::remote::Remote;
 use crate::model::data::ChangedFile;
+use crate::model::local::sent_directory;
 use crate::model::machine_request::{Reports, Request};
 use crate::model::snapshot::Snapshot;
 use crate::model::summary::label;
-use crate::model::translate::sent_directory;
 
 /// The units of an application on one connected machine.
 pub(super) struct Placed<'a> {

@@ -1,9 +1,10 @@
 //! `app scale`, `rollback`, `restart` and `move`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_catalog::schedule::application::UnitName;
 use corediscover_catalog::schedule::rows::Phase;
 use corediscover_fleet::commands::scheduled::{MoveRequest, move_unit};
 use corediscover_host::console::{Console, EXIT_SUCCESS};
@@ -14,14 +15,14 @@ use corediscover_scheduler::operations::sealing::Sealer;
 
 use super::connection::Connection;
 use super::driver::Driver;
-use super::ledger::Ledger;
 use super::remote::Remote;
 use super::revision::Request;
 use super::ssh::connect;
+use super::stored_record::StoredRecord;
 use super::submission::{Signed, destroy, update_anchors};
 use super::{Access, Reporter, UNCHANGED, diagnosis, refusal};
 use crate::model::REPLICAS_MAX;
-use crate::model::data::DataOptions;
+use crate::model::pinning::{self, Member};
 use crate::model::record::{Outcome, ROLLBACK, Record};
 use crate::model::restart::{self, Restart};
 use crate::model::rollout::Rollout;
@@ -81,25 +82,17 @@ impl Controller<'_> {
         &self,
         services: &[String],
         reporter: &mut Reporter<'_>,
-        choose: impl FnOnce(&Record, &Snapshot) -> anyhow::Result<(String, Target)>,
+        choose: impl FnOnce(&Record, &Snapshot) -> anyhow::Result<Request>,
     ) -> anyhow::Result<u8> {
         let remote = Remote::new(self.connection)?;
-        let mut ledger = Ledger::read_idle(&remote, self.application, reporter.console)?;
+        let mut stored = StoredRecord::read_idle(&remote, self.application, reporter.console)?;
         let snapshot = remote.existing(self.application, services)?;
-        ledger.reconcile(&remote, &snapshot, reporter.console);
-        let (action, target) = choose(&ledger.record, &snapshot).context(UNCHANGED)?;
+        stored.reconcile(&remote, &snapshot, reporter.console);
         let only = (!services.is_empty()).then(|| services.iter().cloned().collect());
-        let request = Request {
-            action,
-            target,
-            runs_jobs: false,
-            only,
-            data: DataOptions::default(),
-            timeout: self.timeout,
-        };
-        let checked = request.check(&remote, &ledger, snapshot, reporter).context(UNCHANGED)?;
+        let request = Request { only, ..choose(&stored.record, &snapshot).context(UNCHANGED)? };
+        let checked = request.check(&remote, &stored, snapshot, reporter).context(UNCHANGED)?;
         checked.warn(&remote, reporter);
-        checked.apply(&remote, &mut ledger, &Sealer::default(), reporter)
+        checked.apply(&remote, &mut stored, &Sealer::default(), reporter)
     }
 
     pub(super) fn scale(&self, counts: &[(String, u32)], reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
@@ -136,7 +129,8 @@ impl Controller<'_> {
                 ));
             }
             let words: Vec<String> = counts.iter().map(|(name, count)| format!("{name}={count}")).collect();
-            Ok((format!("scale {}", words.join(" ")), target))
+            let commit = record.current().map(|current| current.commit.clone()).unwrap_or_default();
+            Ok(Request { commit, ..Request::new(format!("scale {}", words.join(" ")), target, self.timeout) })
         })
     }
 
@@ -150,10 +144,9 @@ impl Controller<'_> {
                     "see `corediscover app history`",
                 )
             })?;
-            Ok((
-                format!("{ROLLBACK} {}", revision.number),
-                Target::of_revision(self.application, revision, snapshot).map_err(refusal)?,
-            ))
+            let target = Target::of_revision(self.application, revision, snapshot).map_err(refusal)?;
+            let request = Request::new(format!("{ROLLBACK} {}", revision.number), target, self.timeout);
+            Ok(Request { commit: revision.commit.clone(), ..request })
         })
     }
 
@@ -162,11 +155,11 @@ impl Controller<'_> {
         &self,
         service: &str,
         index: u32,
-        move_data: impl FnOnce(&str, &mut dyn Console) -> anyhow::Result<u8>,
+        move_data: impl Fn(&str, &mut dyn Console) -> anyhow::Result<u8>,
         reporter: &mut Reporter<'_>,
     ) -> anyhow::Result<u8> {
         let remote = Remote::new(self.connection)?;
-        let mut ledger = Ledger::read_idle(&remote, self.application, reporter.console)?;
+        let mut stored = StoredRecord::read_idle(&remote, self.application, reporter.console)?;
         let snapshot = remote.existing(self.application, &[service.to_owned()])?;
         let found = snapshot.replicas(self.application).find(|(name, description)| {
             name.service == service
@@ -179,15 +172,25 @@ impl Controller<'_> {
         })?;
         // An anchor moves with the replica only if both are pinned to the same machine.
         update_anchors(&remote, self.application, &snapshot)?;
-        let code = move_data(&name.unit(), reporter.console)?;
-        update_anchors(&remote, self.application, &remote.snapshot(self.application)?)?;
+        let mut unit = name.unit();
+        let mut attempted = BTreeSet::new();
+        let code = loop {
+            let code = move_data(&unit, reporter.console)?;
+            let after = remote.snapshot(self.application)?;
+            update_anchors(&remote, self.application, &after)?;
+            attempted.insert(unit);
+            match straggler(&after, &name, &attempted).filter(|_| code == EXIT_SUCCESS) {
+                Some(next) => unit = next,
+                None => break code,
+            }
+        };
         if code != EXIT_SUCCESS || snapshot.overview.is_image_lost(&description.image.reference) {
             return Ok(code);
         }
         let (mut rollout, begin) =
             (Rollout::wait_for(&name.unit(), self.timeout), remote.process.timestamp().as_second());
         let mut driver =
-            Driver { remote: &remote, ledger: &mut ledger, interruption: &Interruption::default(), reporter };
+            Driver { remote: &remote, stored: &mut stored, interruption: &Interruption::default(), reporter };
         if let Some(failure) = driver.run(&mut rollout, &Signed::default())? {
             return Err(diagnosis::explain(&remote, &failure, begin));
         }
@@ -196,7 +199,7 @@ impl Controller<'_> {
 
     pub(super) fn restart(&self, services: &[String], reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
         let remote = &Remote::new(self.connection)?;
-        let mut ledger = Ledger::read_idle(remote, self.application, reporter.console)?;
+        let mut stored = StoredRecord::read_idle(remote, self.application, reporter.console)?;
         let snapshot = remote.existing(self.application, services)?;
         let mut restarts = restart::plan(self.application, services, &snapshot);
         if let Some(idle) = services.iter().find(|service| !restarts.contains_key(*service)) {
@@ -211,9 +214,9 @@ impl Controller<'_> {
             &*remote.process.defer_signals()?,
             remote.process.timestamp().as_second(),
         );
-        let failure = ledger.locked(remote, |ledger| {
+        let failure = stored.locked(remote, |stored| {
             let Some(failure) =
-                Driver { remote, ledger, interruption, reporter }.run(&mut rollout, &signed)?
+                Driver { remote, stored, interruption, reporter }.run(&mut rollout, &signed)?
             else {
                 return Ok(None);
             };
@@ -229,6 +232,20 @@ impl Controller<'_> {
         })?;
         failure.map_or(Ok(EXIT_SUCCESS), Err)
     }
+}
+
+/// A replica that has to be on the machine of `moved`, and is not. A move only takes along the units that share its data.
+fn straggler(snapshot: &Snapshot, moved: &UnitName<'_>, attempted: &BTreeSet<String>) -> Option<String> {
+    let node = |unit: &str| snapshot.overview.pins.get(unit).map(|pin| &pin.node);
+    let pinned = snapshot.replicas(moved.application).filter(|(_, description)| description.rules.pinned);
+    let members = pinned.map(|(name, description)| Member {
+        unit: snapshot.files[&name.unit()].clone(),
+        description: description.clone(),
+    });
+    let (moved, groups) = (moved.unit(), pinning::groups(members));
+    let names =
+        groups.iter().map(pinning::Group::unit_names).find(|names| names.contains(&moved.as_str()))?;
+    names.into_iter().find(|unit| !attempted.contains(*unit) && node(unit) != node(&moved)).map(str::to_owned)
 }
 
 /// A restart has never needed a signing key, so without one it continues without stand-ins.
@@ -269,7 +286,7 @@ fn set_replicas(target: &mut Target, name: &str, count: u32) -> anyhow::Result<(
     } else if count > 1 && description.rules.global {
         ("it is global", "remove `deploy.mode` from the Compose file")
     } else if count > 1 && (is_followed || description.follows.is_some()) {
-        ("it shares a network namespace", "remove `network_mode` from the Compose file")
+        ("it shares a namespace", "remove `network_mode`, `pid` or `ipc` from the Compose file")
     } else if count > 1 && description.shares_data() && service.state.replicas < 2 {
         (
             "its replicas would write to the same files",

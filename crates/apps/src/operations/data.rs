@@ -12,13 +12,15 @@ use corediscover_scheduler::model::unit_data::Store;
 
 use super::remote::Remote;
 use super::{Reporter, refusal};
+use crate::model::adoption::Adoption;
 use crate::model::data::{Claim, DataOptions, FirstContent, recorded_data_problem};
-use crate::model::homes::{Findings, Group};
-use crate::model::plan::Plan;
+use crate::model::local::DATA_DIRECTORY;
+use crate::model::pinning::{Findings, Group};
+use crate::model::plan::{PinnedGroup, Plan};
 use crate::model::snapshot::Snapshot;
 use crate::model::target::Target;
-use crate::model::translate::DATA_DIRECTORY;
-use crate::model::unit::anchor;
+use crate::model::translate::UPGRADE;
+use crate::model::unit::anchor_name;
 use crate::model::{Problem, machine_request};
 
 pub(super) struct DataCheck<'a> {
@@ -26,6 +28,7 @@ pub(super) struct DataCheck<'a> {
     pub target: &'a Target,
     pub snapshot: &'a Snapshot,
     pub options: &'a DataOptions,
+    pub adoption: Option<&'a Adoption>,
 }
 
 impl DataCheck<'_> {
@@ -34,7 +37,7 @@ impl DataCheck<'_> {
     }
 
     fn anchor(&self, store: &Store) -> String {
-        anchor(&self.target.application, store, false).0
+        anchor_name(&self.target.application, store)
     }
 
     fn waiver(group: &Group) -> String {
@@ -49,10 +52,18 @@ impl DataCheck<'_> {
         let Self { remote, target, snapshot, .. } = self;
         let stores = plan.unrecorded_stores(target, snapshot);
         let mut findings = remote.find_stores(&snapshot.overview, &target.application, &stores)?;
+        if let Some(adoption) = self.adoption {
+            for copies in findings.values_mut() {
+                copies.retain(|node, _| *node == adoption.node);
+                copies.values_mut().for_each(|copy| copy.users.retain(|user| !adoption.has_container(user)));
+            }
+        }
         for group in plan.groups(target) {
             let stores: Vec<Store> = group.unrecorded(snapshot).cloned().collect();
             if !stores.is_empty() && !self.is_waived(&group) {
-                stores.iter().try_for_each(|store| self.require_all_machines(&group, store, warnings))?;
+                for store in stores.iter().filter(|_| self.adoption.is_none()) {
+                    self.require_all_machines(&group, store, warnings)?;
+                }
                 self.apply_records(&group, &stores, &mut findings)?;
             }
         }
@@ -82,7 +93,7 @@ impl DataCheck<'_> {
     ) -> anyhow::Result<()> {
         let searched = self.remote.nodes(&self.snapshot.overview);
         let machines = self.snapshot.overview.machines.iter();
-        for (node, machine) in machines.filter(|(node, _)| searched.iter().all(|(other, _)| other != *node)) {
+        for (node, machine) in machines.filter(|(node, _)| !searched.contains_key(*node)) {
             // `app rm --volumes` keeps such a path, and only the anchor's last pin shows where it is.
             let has_kept_path = !store.source().starts_with(DATA_DIRECTORY)
                 && matches!(store, Store::Path(_))
@@ -135,8 +146,8 @@ impl DataCheck<'_> {
     /// Fails if a service that the plan starts would have to wait for its data. Returns the data that is new.
     pub(super) fn verify(&self, plan: &Plan, warnings: &mut Vec<String>) -> anyhow::Result<Vec<Claim>> {
         let mut claims = Vec::new();
-        for (node, group) in &plan.homes {
-            let is_member = |name: &String| group.members.iter().any(|(unit, _)| unit.name == *name);
+        for PinnedGroup { node, group } in &plan.pinned {
+            let is_member = |name: &String| group.members.iter().any(|member| member.unit.name == *name);
             let starts = plan.wanted().any(|wanted| !wanted.is_stored && is_member(&wanted.unit.name));
             let has_upload = group.stores.iter().any(|store| self.options.first_contents.contains_key(store));
             if group.stores.is_empty() || !(starts || has_upload || self.is_waived(group)) {
@@ -151,10 +162,7 @@ impl DataCheck<'_> {
             };
             let Some(reports) = host.guard(&Request::Inspect { stores: stores.clone() })? else {
                 if has_upload {
-                    return Err(fault(
-                        format!("{node} runs a release that cannot receive data"),
-                        super::remote::UPGRADE,
-                    ));
+                    return Err(fault(format!("{node} runs a release that cannot receive data"), UPGRADE));
                 }
                 continue;
             };
@@ -267,7 +275,7 @@ pub(super) fn release(
     let overview = &snapshot.overview;
     let is_shared = |store: &Store| {
         let mut foreign = snapshot.all_units().filter(|(name, _)| name.application != application);
-        foreign.any(|(name, theirs)| theirs.stores(name.instance).any(|(other, _)| other == *store))
+        foreign.any(|(name, theirs)| theirs.stores(name.instance).any(|other| other == *store))
     };
     for (node, host) in remote.nodes(overview) {
         let anchors = snapshot

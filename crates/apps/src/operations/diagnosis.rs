@@ -1,7 +1,7 @@
 //! Asks a unit's machine why the unit is not healthy.
 
 use corediscover_catalog::schedule::application::UnitName;
-use corediscover_catalog::schedule::detail::{self, NO_IMAGE, PULL_FAILED, WAITS_FOR_DATA};
+use corediscover_catalog::schedule::detail::{self, MISSING_BUNDLES, NO_IMAGE, PULL_FAILED, WAITS_FOR_DATA};
 use corediscover_catalog::schedule::messages::Health;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_host::hint::fault;
@@ -9,7 +9,6 @@ use corediscover_scheduler::model::executor::CLEAN_EXITS;
 
 use super::connection::Host;
 use super::remote::Remote;
-use crate::model::compose::items;
 use crate::model::rollout::Failure;
 use crate::model::summary::label;
 
@@ -22,7 +21,7 @@ fn troubled_machine<'a>(remote: &Remote<'a>, overview: &Overview, unit: &str) ->
         .get(unit)?
         .current()
         .find(|(_, copy)| copy.up_to_date && copy.state.health != Health::Ready)?;
-    remote.nodes(overview).into_iter().find(|(name, _)| name == node).map(|(_, machine)| machine)
+    remote.nodes(overview).remove(node)
 }
 
 /// Finds a replica whose healthcheck has used up its `retries`, and gets the check's output from Docker.
@@ -34,16 +33,10 @@ pub(super) fn find_unhealthy<'a>(
     units.find_map(|unit| {
         let container = UnitName::parse(unit)?.container();
         let state = troubled_machine(remote, overview, unit)?.container_state(&container).ok()?;
-        let last = items(&state["Health"]["Log"])
-            .last()
-            .and_then(|check| check["Output"].as_str())
-            .unwrap_or_default();
-        let reason = detail::with_log("its healthcheck fails", last);
-        (state["Running"] == true && state["Health"]["Status"] == "unhealthy").then(|| Failure {
-            unit: unit.clone(),
-            reason,
-            is_timeout: false,
-        })
+        let health = state.health.filter(|health| state.running && health.status == "unhealthy")?;
+        let last = health.log.unwrap_or_default().pop().unwrap_or_default();
+        let reason = detail::with_log("its healthcheck fails", &last.output);
+        Some(Failure { unit: unit.clone(), reason, is_timeout: false })
     })
 }
 
@@ -79,7 +72,9 @@ pub(super) fn explain(
         )
     };
     let name = UnitName::parse(unit).unwrap_or(UnitName { application: "", service: "", instance: "" });
-    let advice = if reason.contains(NO_IMAGE) || reason.contains(PULL_FAILED) {
+    let advice = if reason.contains(MISSING_BUNDLES) {
+        "`corediscover deploy` sends the files of the current version to all machines".to_owned()
+    } else if reason.contains(NO_IMAGE) || reason.contains(PULL_FAILED) {
         "for a private registry, run `docker login`, and deploy with --with-registry-auth".to_owned()
     } else if reason.contains(WAITS_FOR_DATA) {
         format!(

@@ -7,12 +7,12 @@ use corediscover_catalog::schedule::application::{JOB_PREFIX, UnitName};
 use corediscover_catalog::schedule::overview::{Overview, UnitView};
 use corediscover_host::hint::fault;
 
-use super::ledger::{Ledger, RETRY_TIME};
 use super::process::DeferredSignal;
 use super::remote::Remote;
+use super::stored_record::{RETRY_TIME, StoredRecord};
 use super::submission::{self, Signed};
 use super::{Reporter, diagnosis};
-use crate::model::rollout::{Failure, Order, Rollout, Turn};
+use crate::model::rollout::{Failure, Order, Rollout, Tick, Waiting};
 use crate::model::summary::{is_outdated, label};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -22,7 +22,7 @@ const INSPECTION_INTERVAL: Duration = Duration::from_secs(3);
 
 pub(super) struct Driver<'a, 'b> {
     pub remote: &'a Remote<'a>,
-    pub ledger: &'a mut Ledger,
+    pub stored: &'a mut StoredRecord,
     pub interruption: &'a dyn DeferredSignal,
     pub reporter: &'a mut Reporter<'b>,
 }
@@ -32,7 +32,7 @@ pub(super) struct Driver<'a, 'b> {
 struct Shown {
     /// The units that have received an order and are not ready yet, with the time of the order.
     awaited: BTreeMap<String, Instant>,
-    delays: BTreeSet<(String, String)>,
+    delays: BTreeSet<Waiting>,
 }
 
 impl Driver<'_, '_> {
@@ -48,29 +48,29 @@ impl Driver<'_, '_> {
                 ));
             }
             let overview = self.overview()?;
-            self.ledger.renew(self.remote)?;
-            let mut turn = Turn::default();
+            self.stored.renew(self.remote)?;
+            let mut tick = Tick::default();
             let result = if overview.unplanned {
                 Ok(())
             } else {
-                rollout.advance(&overview, self.remote.process.since(begin), &mut turn)
+                rollout.advance(&overview, self.remote.process.since(begin), &mut tick)
             };
-            self.finish_jobs(&turn, &overview)?;
-            self.show(&turn, &overview, &mut shown);
+            self.finish_jobs(&tick, &overview)?;
+            self.show(&tick, &overview, &mut shown);
             if let Err(failure) = result {
                 let with_output =
                     diagnosis::find_unhealthy(self.remote, &overview, std::iter::once(&failure.unit));
                 return Ok(Some(with_output.unwrap_or(failure)));
             }
-            signed.send(self.remote, &overview, &turn.orders)?;
-            if self.remote.process.since(inspected) >= INSPECTION_INTERVAL && !turn.waiting.is_empty() {
+            signed.send(self.remote, &overview, &tick.orders)?;
+            if self.remote.process.since(inspected) >= INSPECTION_INTERVAL && !tick.waiting.is_empty() {
                 inspected = self.remote.process.now();
-                let units = turn.waiting.iter().map(|(unit, _)| unit);
+                let units = tick.waiting.iter().map(|waiting| &waiting.unit);
                 if let Some(failure) = diagnosis::find_unhealthy(self.remote, &overview, units) {
                     return Ok(Some(failure));
                 }
             }
-            if overview.unplanned || !turn.waiting.is_empty() {
+            if overview.unplanned || !tick.waiting.is_empty() {
                 self.remote.process.sleep(POLL_INTERVAL);
             }
         }
@@ -91,23 +91,23 @@ impl Driver<'_, '_> {
     }
 
     /// Records each finished job before its unit is destroyed, so that no interruption makes it run again.
-    fn finish_jobs(&mut self, turn: &Turn, overview: &Overview) -> anyhow::Result<()> {
-        for name in turn
+    fn finish_jobs(&mut self, tick: &Tick, overview: &Overview) -> anyhow::Result<()> {
+        for name in tick
             .ready
             .iter()
             .filter_map(|unit| UnitName::parse(unit))
             .filter(|name| name.instance.starts_with(JOB_PREFIX))
         {
-            if let Some(revision) = self.ledger.record.revisions.last_mut() {
+            if let Some(revision) = self.stored.record.revisions.last_mut() {
                 revision.finished_jobs.insert(name.service.to_owned());
             }
-            self.ledger.save(self.remote)?;
+            self.stored.save(self.remote)?;
             submission::destroy(self.remote, overview, [name.unit()])?;
         }
         Ok(())
     }
 
-    fn show(&mut self, turn: &Turn, overview: &Overview, shown: &mut Shown) {
+    fn show(&mut self, tick: &Tick, overview: &Overview, shown: &mut Shown) {
         let is_job =
             |unit: &str| UnitName::parse(unit).is_some_and(|name| name.instance.starts_with(JOB_PREFIX));
         let place = |unit: &str| {
@@ -120,7 +120,7 @@ impl Driver<'_, '_> {
                 .collect();
             if nodes.is_empty() { String::new() } else { format!(" on {}", nodes.join(", ")) }
         };
-        for unit in &turn.ready {
+        for unit in &tick.ready {
             if shown.awaited.remove(unit).is_some() || is_job(unit) {
                 let mut copies = overview.units.get(unit).into_iter().flat_map(UnitView::current);
                 let state = if is_job(unit) || copies.any(|(_, copy)| copy.state.has_completed()) {
@@ -131,15 +131,13 @@ impl Driver<'_, '_> {
                 self.reporter.line(&format!("{} {state}{}", label(unit), place(unit)));
             }
         }
-        for (unit, reason) in &turn.waiting {
+        for waiting @ Waiting { unit, reason } in &tick.waiting {
             let since = *shown.awaited.entry(unit.clone()).or_insert_with(|| self.remote.process.now());
-            if self.remote.process.since(since) >= QUIET_TIME
-                && shown.delays.insert((unit.clone(), reason.clone()))
-            {
+            if self.remote.process.since(since) >= QUIET_TIME && shown.delays.insert(waiting.clone()) {
                 self.reporter.line(&format!("waiting for {} ({reason})", label(unit)));
             }
         }
-        for order in &turn.orders {
+        for order in &tick.orders {
             self.reporter.line(&match order {
                 Order::Launch { unit, .. } if is_job(unit) => format!("running {}", label(unit)),
                 Order::Launch { unit, .. } if overview.units.contains_key(unit) => {

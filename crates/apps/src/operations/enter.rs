@@ -13,13 +13,13 @@ use corediscover_scheduler::model::progress::{Progress, progress};
 use corediscover_scheduler::operations::sealing::Sealer;
 
 use super::connection::not_connected;
-use super::ledger::Ledger;
 use super::remote::Remote;
 use super::ssh::connect;
+use super::stored_record::StoredRecord;
 use super::submission::{self, Signed};
 use super::{Access, refusal};
 use crate::model::container::OneOff;
-use crate::model::homes;
+use crate::model::pinning::{self, Member};
 use crate::model::plan::Wanted;
 use crate::model::running::Running;
 use crate::model::snapshot::Snapshot;
@@ -85,7 +85,7 @@ pub fn exec(
 
 /// The unit that gives a machine the service's files. It is loaded, but never started.
 fn one_off_unit(remote: &Remote<'_>, snapshot: &Snapshot, name: UnitName<'_>) -> anyhow::Result<Wanted> {
-    let record = Ledger::read(remote, name.application)?.record;
+    let record = StoredRecord::read(remote, name.application)?.record;
     let mut target = Running::of(name.application, snapshot).target(name.application, &record, snapshot);
     // After a failed first deployment, only its revision has the jobs.
     if let Some(last) = record.revisions.last().filter(|_| !target.services.contains_key(name.service)) {
@@ -100,19 +100,19 @@ fn one_off_unit(remote: &Remote<'_>, snapshot: &Snapshot, name: UnitName<'_>) ->
         text: service.text.replace("\nGlobal=true\n", "\n"),
         ..SignedUnit::default()
     };
-    let mut home = None;
+    let mut node = None;
     if service.description.rules.pinned {
         let first = SignedUnit { name: UnitName { instance: "1", ..name }.unit(), ..SignedUnit::default() };
-        let groups = homes::groups([(first, service.description.clone())].into_iter());
+        let groups = pinning::groups([Member { unit: first, description: service.description.clone() }]);
         let advice = "start the service once, so that its data gets a machine";
-        home = Some(
+        node = Some(
             groups[0]
-                .recorded_home(snapshot)
+                .recorded_node(snapshot)
                 .map_err(refusal)?
                 .ok_or_else(|| fault("the service has no machine yet", advice))?,
         );
     }
-    Ok(Wanted { unit, home, is_stored: false })
+    Ok(Wanted { unit, node, is_stored: false })
 }
 
 /// Runs a command in a new container, which has the service's settings, data and networks.

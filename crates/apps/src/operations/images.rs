@@ -13,15 +13,14 @@ use corediscover_host::console::Console;
 use corediscover_host::hint::{causes, fault};
 use corediscover_scheduler::fleetctl::scheduled::is_online;
 use corediscover_scheduler::operations::attach::Workstation;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::Reporter;
 use super::connection::{Completion, Connection, Host};
 use super::remote::Remote;
-use crate::model::compose::{Project, is_unset};
-use crate::model::image::{self, Image, has_local_digest};
+use crate::model::compose::Project;
+use crate::model::image::{self, Image, Inspection, has_local_digest};
 use crate::model::snapshot::Snapshot;
-use crate::model::translate::image_source;
 use crate::workstation::{Compose, inspect_image};
 
 /// The time for the machines to report a pushed image.
@@ -40,7 +39,7 @@ pub(super) trait Builder {
     fn build(&self, services: &[&str], pull: bool) -> anyhow::Result<()>;
 
     /// The output of `docker image inspect`.
-    fn inspect_image(&self, reference: &str) -> anyhow::Result<Value>;
+    fn inspect_image(&self, reference: &str) -> anyhow::Result<Inspection>;
 
     /// See [`Compose::is_named_after_directory`].
     fn is_named_after_directory(&self) -> anyhow::Result<bool>;
@@ -51,7 +50,7 @@ impl Builder for Compose<'_> {
         Compose::build(self, services, pull)
     }
 
-    fn inspect_image(&self, reference: &str) -> anyhow::Result<Value> {
+    fn inspect_image(&self, reference: &str) -> anyhow::Result<Inspection> {
         inspect_image(reference)
     }
 
@@ -63,6 +62,8 @@ impl Builder for Compose<'_> {
 pub(super) struct Images<'a> {
     project: &'a Project,
     options: ImageOptions,
+    /// The services whose images are resolved; all if it is empty.
+    selected: &'a BTreeSet<String>,
     workstation: Workstation,
     /// The references that `fleet push` has sent.
     pushed: BTreeSet<String>,
@@ -72,10 +73,15 @@ pub(super) struct Images<'a> {
 
 impl<'a> Images<'a> {
     /// Begins with the images that the services already have.
-    pub(super) fn new(project: &'a Project, snapshot: &Snapshot, options: ImageOptions) -> Self {
-        let versions = snapshot.versions(project.name());
-        let earlier = project.services().filter_map(|(name, _)| {
-            let source = image_source(project, name);
+    pub(super) fn new(
+        project: &'a Project,
+        snapshot: &Snapshot,
+        options: ImageOptions,
+        selected: &'a BTreeSet<String>,
+    ) -> Self {
+        let versions = snapshot.versions(&project.name);
+        let earlier = project.services.keys().filter_map(|name| {
+            let source = project.image_source(name);
             let mut same = versions.iter().filter(|(_, version)| version.image.source == source);
             let (_, version) = same.clone().find(|(service, _)| *service == name).or_else(|| same.next())?;
             Some((name.to_owned(), version.image.clone()))
@@ -84,18 +90,27 @@ impl<'a> Images<'a> {
         Self {
             project,
             options,
+            selected,
             workstation: Workstation::from_environment(),
             pushed,
             chosen: earlier.collect(),
         }
     }
 
+    fn selected_services(&self) -> Vec<&'a str> {
+        let names = self.project.services.keys().map(String::as_str);
+        names.filter(|name| self.selected.is_empty() || self.selected.contains(*name)).collect()
+    }
+
     pub(super) fn built_services(&self) -> Vec<&'a str> {
-        self.project
-            .services()
-            .filter(|(_, service)| !is_unset(&service["build"]))
-            .map(|(name, _)| name)
+        self.selected_services()
+            .into_iter()
+            .filter(|name| self.project.services[*name].build.is_some())
             .collect()
+    }
+
+    fn pull_policy(&self, service: &str) -> &'a str {
+        self.project.services[service].pull_policy.as_deref().unwrap_or("missing")
     }
 
     /// The operator's login for the service's registry, if it travels with the service.
@@ -110,7 +125,7 @@ impl<'a> Images<'a> {
     }
 
     pub(super) fn platform(&self, service: &str) -> Option<&'a str> {
-        self.project.model["services"][service]["platform"].as_str()
+        self.project.services.get(service)?.platform.as_deref()
     }
 
     /// A `config.json` for Docker with the operator's login for a registry.
@@ -118,33 +133,36 @@ impl<'a> Images<'a> {
         Ok(registry.map(|registry| self.workstation.login(registry)).transpose()?.map(docker_config))
     }
 
+    /// `preferred` is the machine whose images take precedence, and which pulls the others.
     pub(super) fn resolve(
         &mut self,
         builder: &dyn Builder,
         remote: &Remote<'_>,
         snapshot: &Snapshot,
+        preferred: Option<&str>,
         reporter: &mut Reporter<'_>,
     ) -> anyhow::Result<()> {
+        let mut machines = Vec::from_iter(remote.nodes(&snapshot.overview));
+        machines.sort_by_key(|(node, _)| Some(node.as_str()) != preferred);
         let built = self.built_services();
         if !built.is_empty() && !self.options.no_build {
             reporter.line(&format!("building {}", built.join(", ")));
             builder.build(&built, self.options.pull)?;
         }
-        let built: BTreeSet<String> =
-            built.into_iter().map(|name| image_source(self.project, name)).collect();
+        let built: BTreeSet<String> = built.into_iter().map(|name| self.project.image_source(name)).collect();
         let mut found: BTreeMap<String, Image> = BTreeMap::new();
-        for (name, service) in self.project.services() {
-            let source = image_source(self.project, name);
+        for name in self.selected_services() {
+            let source = self.project.image_source(name);
             let image = match found.get(&source) {
                 Some(image) => image.clone(),
                 None if built.contains(&source) => {
                     let inspection = builder
                         .inspect_image(&source)
                         .map_err(|error| fault(causes(&error), "build the image, or omit --no-build"));
-                    Image::to_push(&source, self.project.name(), &inspection?)
+                    Image::to_push(&source, &self.project.name, &inspection?)
                 }
                 None => self
-                    .find(builder, name, service, &remote.nodes(&snapshot.overview), reporter)
+                    .find(builder, name, &machines, reporter)
                     .with_context(|| format!("services.{name}.image"))?,
             };
             found.insert(source, image.clone());
@@ -157,16 +175,14 @@ impl<'a> Images<'a> {
         &mut self,
         builder: &dyn Builder,
         name: &str,
-        service: &Value,
         machines: &[(String, &dyn Host)],
         reporter: &mut Reporter<'_>,
     ) -> anyhow::Result<Image> {
-        let (source, policy) =
-            (image_source(self.project, name), service["pull_policy"].as_str().unwrap_or("missing"));
+        let (source, policy) = (self.project.image_source(name), self.pull_policy(name));
         // All services with this image get the same digest.
-        let is_pull_requested = self.project.services().any(|(other, settings)| {
-            let policy = settings["pull_policy"].as_str().unwrap_or("missing");
-            image_source(self.project, other) == source
+        let is_pull_requested = self.project.services.keys().any(|other| {
+            let policy = self.pull_policy(other);
+            self.project.image_source(other) == source
                 && !["missing", "if_not_present", "build", "never"].contains(&policy)
         });
         let must_pull = is_pull_requested || (self.options.pull && policy != "never");
@@ -186,7 +202,7 @@ impl<'a> Images<'a> {
             return Ok(image);
         }
         let to_push =
-            local.as_ref().map(|inspection| Image::to_push(&source, self.project.name(), inspection));
+            local.as_ref().map(|inspection| Image::to_push(&source, &self.project.name, inspection));
         let is_own = local.is_some_and(|inspection| !Image::on_machine(&source, &inspection).has_digest());
         let (node, machine) = machines.first().context("no machine is online")?;
         let mut error = "`pull_policy` is never".to_owned();
@@ -218,13 +234,13 @@ impl<'a> Images<'a> {
         &mut self,
         name: &str,
         image: &Image,
-        inspection: &Value,
+        inspection: &Inspection,
         machine: &dyn Host,
     ) -> anyhow::Result<bool> {
         if !image.has_digest() || !has_local_digest(inspection) || image.source.contains('@') {
             return Ok(image.has_digest());
         }
-        if self.is_pushed(&image.source) || self.project.model["services"][name]["pull_policy"] == "never" {
+        if self.is_pushed(&image.source) || self.pull_policy(name) == "never" {
             return Ok(false);
         }
         let config = self.docker_config(image.login.as_deref())?;
@@ -244,15 +260,15 @@ impl<'a> Images<'a> {
         name: &str,
         wanted: &Image,
         earlier: Option<Image>,
-        local: Option<&Value>,
+        local: Option<&Inspection>,
         machines: &[(String, &dyn Host)],
     ) -> anyhow::Result<Option<Image>> {
         let (source, Some((_, first))) = (&wanted.source, machines.first()) else { return Ok(None) };
-        let described = |inspection: &Value| Image {
+        let described = |inspection: &Inspection| Image {
             login: wanted.login.clone(),
             ..Image::on_machine(source, inspection)
         };
-        let to_push = local.map(|inspection| Image::to_push(source, self.project.name(), inspection));
+        let to_push = local.map(|inspection| Image::to_push(source, &self.project.name, inspection));
         if let Some(pushed) = earlier.clone().filter(Image::is_pushed) {
             return Ok(to_push.or(Some(pushed)));
         }
@@ -304,7 +320,7 @@ impl<'a> Images<'a> {
         let is_here = |image: &Image| {
             let tag = |reference: &str| reference.rsplit(':').next().map(str::to_owned);
             builder.inspect_image(&image.source).is_ok_and(|found| {
-                tag(&Image::to_push("", self.project.name(), &found).reference) == tag(&image.reference)
+                tag(&Image::to_push("", &self.project.name, &found).reference) == tag(&image.reference)
             })
         };
         let missing = self.chosen.iter().filter(|(_, image)| {

@@ -8,9 +8,9 @@ use corediscover_host::console::EXIT_SUCCESS;
 use corediscover_host::hint::causes;
 use serde_json::json;
 
-use super::ledger::{self, Ledger};
 use super::remote::Remote;
 use super::ssh::connect;
+use super::stored_record::{self, StoredRecord};
 use super::{Access, Reporter, containers, https, unknown_application};
 use crate::model::summary::{HistoryRow, ReplicaRow, label, table};
 use crate::model::unit::application_of;
@@ -18,7 +18,7 @@ use crate::model::unit::application_of;
 pub fn list(access: &Access, reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
     let session = connect(access, reporter.console)?;
     let remote = Remote::new(&session)?;
-    let (overview, records) = (remote.cluster.overview()?, ledger::all(&remote, reporter.console)?);
+    let (overview, records) = (remote.cluster.overview()?, stored_record::all(&remote, reporter.console)?);
     let (tallies, mut rows, mut documents) = (overview.applications(), Vec::new(), Vec::new());
     for name in overview.units.keys().filter_map(|unit| application_of(unit)).collect::<BTreeSet<_>>() {
         let services = tallies.get(name).cloned().unwrap_or_default();
@@ -88,7 +88,7 @@ pub fn ps(
 
 pub fn history(access: &Access, application: &str, reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
     let session = connect(access, reporter.console)?;
-    let rows = HistoryRow::all(&Ledger::read(&Remote::new(&session)?, application)?.record);
+    let rows = HistoryRow::all(&StoredRecord::read(&Remote::new(&session)?, application)?.record);
     if rows.is_empty() {
         return Err(unknown_application(application));
     }

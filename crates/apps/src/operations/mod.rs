@@ -1,5 +1,7 @@
 //! `deploy` and the subcommands of `app`. They block, and a returned `u8` is the command's exit status.
 
+mod adoption;
+mod bundles;
 mod cleanup;
 mod connection;
 mod containers;
@@ -12,13 +14,14 @@ pub mod enter;
 mod https;
 mod images;
 pub mod inspect;
-mod ledger;
 mod process;
 mod remote;
 pub mod removal;
+mod report;
 mod revision;
 mod spares;
 mod ssh;
+mod stored_record;
 mod submission;
 #[cfg(test)]
 mod tests;
@@ -62,20 +65,18 @@ impl Reporter<'_> {
         })
     }
 
-    /// Prints all problems, or returns the only one.
     fn refuse(&mut self, problems: Vec<Problem>) -> anyhow::Result<()> {
+        if problems.is_empty() { Ok(()) } else { Err(self.refusal(problems)) }
+    }
+
+    /// Prints all problems, or returns the only one.
+    fn refusal(&mut self, problems: Vec<Problem>) -> anyhow::Error {
+        if let [only] = &problems[..] {
+            return refusal(only.clone());
+        }
         let count = problems.len();
-        for problem in problems {
-            if count == 1 {
-                return Err(refusal(problem));
-            }
-            self.console.note(&hint::report(&refusal(problem)));
-        }
-        if count == 0 {
-            Ok(())
-        } else {
-            Err(fault(format!("the application has {count} problems"), "see the hints above"))
-        }
+        problems.into_iter().for_each(|problem| self.console.note(&hint::report(&refusal(problem))));
+        fault(format!("the application has {count} problems"), "see the hints above")
     }
 }
 

@@ -1,10 +1,10 @@
 //! Reads the cluster's state through a [`Connection`].
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context as _;
-use corediscover_catalog::schedule::inventory::{APPLICATIONS, LASTING_CONTAINERS};
+use corediscover_catalog::schedule::inventory::APPLICATIONS;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::signer::Signer;
 use corediscover_host::hint::fault;
@@ -18,13 +18,13 @@ use super::connection::{Connection, Host, not_connected};
 use super::process::Process;
 use super::unknown_application;
 use crate::model::clashes::Surroundings;
-use crate::model::homes::Findings;
+use crate::model::machine_call::Call;
+use crate::model::pinning::Findings;
+use crate::model::resources::{Locations, Resource};
 use crate::model::snapshot::Snapshot;
+use crate::model::translate::UPGRADE;
 use crate::model::unit::application_of;
 use crate::relay::{Request, Response};
-
-pub(super) const UPGRADE: &str =
-    "upgrade the machines with `corediscover fleet up --apps --binary FILE HOST...`";
 
 pub(super) struct Remote<'a> {
     pub connection: &'a dyn Connection,
@@ -108,8 +108,8 @@ impl<'a> Remote<'a> {
         }
     }
 
-    /// The working machines to which there is a connection, with their node names.
-    pub(super) fn nodes(&self, overview: &Overview) -> Vec<(String, &'a dyn Host)> {
+    /// The working machines to which there is a connection, by node name.
+    pub(super) fn nodes(&self, overview: &Overview) -> BTreeMap<String, &'a dyn Host> {
         let online = overview.machines.keys().filter(|node| is_online(overview, node));
         online.filter_map(|node| Some((node.clone(), self.connection.host(overview, node)?))).collect()
     }
@@ -130,6 +130,21 @@ impl<'a> Remote<'a> {
         self.connection.find_stores(overview, application, stores)
     }
 
+    pub(super) fn locations(
+        &self,
+        overview: &Overview,
+        resources: BTreeSet<Resource>,
+    ) -> anyhow::Result<Locations> {
+        let mut locations = Locations::default();
+        if !resources.is_empty() {
+            let call = Call::FindResources { resources };
+            for (node, host) in self.nodes(overview) {
+                locations.0.extend(host.call(&call, &[])?.map(|reply| (node, reply.resources)));
+            }
+        }
+        Ok(locations)
+    }
+
     pub(super) fn surroundings(&self, overview: &Overview) -> anyhow::Result<Surroundings> {
         Ok(Surroundings {
             machines: self.connection.machine_facts(overview)?,
@@ -139,26 +154,21 @@ impl<'a> Remote<'a> {
     }
 }
 
-/// The working machines that cannot run lasting containers.
-pub(super) fn machines_with_release_0_4(overview: &Overview) -> Vec<&str> {
-    let is_able = |node: &&String| {
-        overview.inventories.get(*node).is_some_and(|one| one.abilities.contains(LASTING_CONTAINERS))
-    };
+/// The working machines that lack an ability.
+pub(super) fn machines_without<'a>(overview: &'a Overview, ability: &str) -> Vec<&'a str> {
+    let is_able =
+        |node: &str| overview.inventories.get(node).is_some_and(|one| one.abilities.contains(ability));
     overview
         .machines
         .keys()
-        .filter(|node| is_online(overview, node) && !is_able(node))
         .map(String::as_str)
+        .filter(|node| is_online(overview, node) && !is_able(node))
         .collect()
 }
 
 /// Fails if a machine could be given a unit that it cannot run.
 pub(super) fn check_abilities(overview: &Overview) -> anyhow::Result<()> {
-    let is_able = |node: &&String| {
-        let inventory = overview.inventories.get(*node);
-        inventory.is_some_and(|inventory| inventory.abilities.contains(APPLICATIONS))
-    };
-    match overview.machines.keys().filter(|node| is_online(overview, node)).find(|node| !is_able(node)) {
+    match machines_without(overview, APPLICATIONS).first() {
         Some(node) => Err(fault(format!("{node} runs a release without applications"), UPGRADE)),
         None => Ok(()),
     }

@@ -13,15 +13,15 @@ use corediscover_scheduler::model::unit_data::Store;
 use super::connection::{Completion, Connection};
 use super::containers::{self, Placed};
 use super::driver::Driver;
-use super::ledger::Ledger;
 use super::remote::Remote;
 use super::ssh::connect;
+use super::stored_record::StoredRecord;
 use super::submission::{self, Signed};
 use super::{Access, Reporter, UNCHANGED, cleanup, data, diagnosis, unknown_application};
+use crate::model::local::{DATA_DIRECTORY, sent_directory};
 use crate::model::machine_request;
 use crate::model::rollout::Rollout;
 use crate::model::snapshot::Snapshot;
-use crate::model::translate::{DATA_DIRECTORY, sent_directory};
 use crate::model::unit::{Description, application_of};
 
 pub fn run(
@@ -42,12 +42,12 @@ pub(super) fn remove(
     reporter: &mut Reporter<'_>,
 ) -> anyhow::Result<u8> {
     let remote = &Remote::new(connection)?;
-    let mut ledger = Ledger::read_idle(remote, application, reporter.console)?;
+    let mut stored = StoredRecord::read_idle(remote, application, reporter.console)?;
     let snapshot = remote.snapshot(application)?;
     let units: BTreeSet<String> = snapshot.units(application).map(|(name, _)| name.unit()).collect();
     if units.is_empty()
         && snapshot.anchors(application).next().is_none()
-        && ledger.record.revisions.is_empty()
+        && stored.record.revisions.is_empty()
     {
         return Err(unknown_application(application));
     }
@@ -60,13 +60,13 @@ pub(super) fn remove(
     }
     let (signal, begin) = (remote.process.defer_signals()?, remote.process.timestamp().as_second());
     let interruption = &*signal;
-    let result = ledger.locked(remote, |ledger| {
+    let result = stored.locked(remote, |stored| {
         submission::update_anchors(remote, application, &snapshot)?;
         let running = units.iter().filter(|unit| snapshot.overview.units[*unit].desired > Phase::Inactive);
-        let mut rollout = Rollout::stop(running.cloned(), ledger.record.revisions.last(), timeout)
+        let mut rollout = Rollout::stop(running.cloned(), stored.record.revisions.last(), timeout)
             .after_stopping(application, &snapshot.overview);
         if let Some(failure) =
-            (Driver { remote, ledger, interruption, reporter }).run(&mut rollout, &Signed::default())?
+            (Driver { remote, stored, interruption, reporter }).run(&mut rollout, &Signed::default())?
         {
             return Err(diagnosis::explain(remote, &failure, begin));
         }
@@ -79,8 +79,8 @@ pub(super) fn remove(
         let snapshot = remote.snapshot(application)?;
         let versions = snapshot.units(application).map(|(name, _)| name.unit()).collect();
         cleanup::remove_versions(remote, &snapshot, &versions, reporter.console)?;
-        ledger.record.revisions.clear();
-        ledger.save(remote)?;
+        stored.record.revisions.clear();
+        stored.save(remote)?;
         data::release(remote, application, &snapshot, &BTreeSet::new())?;
         for (name, description) in snapshot.anchors(application) {
             if interruption.is_pending() {
@@ -89,8 +89,8 @@ pub(super) fn remove(
                     "the remaining data stays. Repeat the command to finish it",
                 ));
             }
-            ledger.renew(remote)?;
-            settle_data(remote, &snapshot, (name, description), with_volumes, reporter)?;
+            stored.renew(remote)?;
+            settle_data(remote, &snapshot, name, description, with_volumes, reporter)?;
         }
         Ok(())
     });
@@ -129,12 +129,8 @@ fn note_leftovers(
 ) -> anyhow::Result<()> {
     let descriptions =
         snapshot.descriptions.iter().filter(|(name, _)| application_of(name) == Some(application));
-    let stores = descriptions
-        .flat_map(|(_, description)| description.stores("1"))
-        .filter(|(_, is_writable)| *is_writable);
-    for (store, holders) in
-        remote.find_stores(&snapshot.overview, application, &stores.map(|(store, _)| store).collect())?
-    {
+    let stores = descriptions.flat_map(|(_, description)| description.written("1"));
+    for (store, holders) in remote.find_stores(&snapshot.overview, application, &stores.collect())? {
         let nodes = holders.into_keys().collect::<Vec<_>>().join(", ");
         reporter.console.note(&format!(
             "WARNING: {store} still exists on {nodes}. Delete it there if you do not need it. A new deployment uses \
@@ -149,12 +145,13 @@ fn retire_other_copies(
     remote: &Remote<'_>,
     snapshot: &Snapshot,
     store: &Store,
-    home: &str,
+    current: &str,
 ) -> anyhow::Result<()> {
     let overview = &snapshot.overview;
     let copies = remote.find_stores(overview, "", &[store.clone()].into())?.into_values().flatten();
-    for (node, _) in copies.filter(|(node, copy)| node != home && copy.user.is_none()) {
-        let request = guard::Request::Retire { stores: vec![store.clone()], current_node: home.to_owned() };
+    for (node, _) in copies.filter(|(node, copy)| node != current && copy.users.is_empty()) {
+        let request =
+            guard::Request::Retire { stores: vec![store.clone()], current_node: current.to_owned() };
         remote.machine(overview, &node)?.guard(&request)?;
     }
     Ok(())
@@ -164,12 +161,13 @@ fn retire_other_copies(
 fn settle_data(
     remote: &Remote<'_>,
     snapshot: &Snapshot,
-    (name, description): (&String, &Description),
+    name: &String,
+    description: &Description,
     must_delete: bool,
     reporter: &mut Reporter<'_>,
 ) -> anyhow::Result<()> {
     let (application, overview) = (application_of(name).unwrap_or_default(), &snapshot.overview);
-    let (Some((store, _)), Some(pin)) = (description.stores("").next(), overview.pins.get(name)) else {
+    let (Some(store), Some(pin)) = (description.stores("").next(), overview.pins.get(name)) else {
         return submission::destroy(remote, overview, [name.clone()]);
     };
     let place = format!("{store} on {}", pin.node);
@@ -177,7 +175,7 @@ fn settle_data(
         snapshot.descriptions.iter().filter(|(other, _)| application_of(other) != Some(application)).any(
             |(other, theirs)| {
                 overview.pins.get(other).is_some_and(|other| other.node == pin.node)
-                    && theirs.stores("1").any(|(other, _)| other.overlaps(&store))
+                    && theirs.stores("1").any(|other| other.overlaps(&store))
             },
         );
     let is_own = match &store {

@@ -1,11 +1,10 @@
 //! Checks and applies a revision.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::Context as _;
 use corediscover_catalog::network::Topology;
-
 use corediscover_catalog::schedule::detail;
 use corediscover_catalog::schedule::rows::Phase;
 use corediscover_host::console::{EXIT_FAILED, EXIT_SUCCESS};
@@ -13,32 +12,40 @@ use corediscover_host::hint;
 use corediscover_scheduler::operations::sealing::Sealer;
 use serde_json::json;
 
+use super::adoption::Takeover;
 use super::data::{self, DataCheck};
 use super::driver::Driver;
-use super::ledger::Ledger;
 use super::remote::Remote;
+use super::stored_record::StoredRecord;
 use super::submission::{self, Signed};
-use super::{Reporter, UNCHANGED, cleanup, containers, diagnosis, https, refusal};
+use super::{Reporter, UNCHANGED, cleanup, diagnosis, refusal};
+use crate::model::adoption::Adoption;
+use crate::model::changes::Contents;
 use crate::model::clashes;
-use crate::model::data::{ChangedFile, Claim, DataOptions, FirstContent, LeftBehind};
-use crate::model::exposure::Exposure;
+use crate::model::data::{Claim, DataOptions, LeftBehind};
+use crate::model::pinning::Survey;
 use crate::model::plan::Plan;
 use crate::model::record::{Outcome, Revision};
 use crate::model::rollout::{Failure, Rollout};
 use crate::model::running::Running;
 use crate::model::snapshot::Snapshot;
-use crate::model::summary::{PlanRow, ReplicaRow, label};
+use crate::model::summary::{ReplicaRow, label};
 use crate::model::target::Target;
-use crate::relay;
+use crate::{relay, workstation};
 
 pub(super) struct Request {
     /// The command, for the history.
     pub action: String,
+    /// The git commit of the target; empty if there is none.
+    pub commit: String,
     pub target: Target,
     pub runs_jobs: bool,
     /// The services to change and to wait for; `None` for all.
     pub only: Option<BTreeSet<String>>,
     pub data: DataOptions,
+    /// The attachments of the new versions, by service.
+    pub contents: BTreeMap<String, Contents>,
+    pub adoption: Option<Takeover>,
     pub timeout: Duration,
 }
 
@@ -55,6 +62,25 @@ pub(super) struct Checked {
 }
 
 impl Request {
+    /// A request that changes all services, and runs no jobs.
+    pub(super) fn new(action: String, target: Target, timeout: Duration) -> Self {
+        Self {
+            action,
+            commit: String::new(),
+            target,
+            runs_jobs: false,
+            only: None,
+            data: DataOptions::default(),
+            contents: BTreeMap::new(),
+            adoption: None,
+            timeout,
+        }
+    }
+
+    fn adopted(&self) -> Option<&Adoption> {
+        self.adoption.as_ref().map(|takeover| &takeover.adoption)
+    }
+
     pub(super) fn plan(self, revision: Revision, snapshot: Snapshot) -> anyhow::Result<Checked> {
         let mut planned = revision.clone();
         if !self.runs_jobs || revision.outcome == Outcome::Succeeded {
@@ -80,31 +106,34 @@ impl Request {
     pub(super) fn check(
         self,
         remote: &Remote<'_>,
-        ledger: &Ledger,
+        stored: &StoredRecord,
         snapshot: Snapshot,
         reporter: &mut Reporter<'_>,
     ) -> anyhow::Result<Checked> {
-        let revision =
-            ledger.record.next(&self.action, self.target.states(), remote.process.timestamp().as_second());
+        let revision = stored.record.next(Revision {
+            time: remote.process.timestamp().as_second(),
+            action: self.action.clone(),
+            user: workstation::operator(),
+            commit: self.commit.clone(),
+            services: self.target.states(),
+            ..Revision::default()
+        });
         let mut checked = self.plan(revision, snapshot)?;
         reporter.refuse(clashes::with_applications(&checked.request.target, &checked.snapshot))?;
         checked.place(remote)?;
-        let Checked { request: Self { target, data, .. }, plan, snapshot, warnings, claims, before, .. } =
-            &mut checked;
+        let Checked { request, plan, snapshot, warnings, claims, before, .. } = &mut checked;
+        let (target, adoption) = (&request.target, request.adopted());
         reporter.refuse(clashes::with_other_writers(target, plan, snapshot))?;
-        let check = DataCheck { remote, target, snapshot, options: data };
+        let check = DataCheck { remote, target, snapshot, options: &request.data, adoption };
         *claims = check.verify(plan, warnings)?;
         *before =
-            Running::of(&target.application, snapshot).target(&target.application, &ledger.record, snapshot);
+            Running::of(&target.application, snapshot).target(&target.application, &stored.record, snapshot);
         warnings.extend(LeftBehind::all(before, target, snapshot).iter().map(LeftBehind::warning));
         if !plan.changes_nothing() {
             reporter.refuse(check.check_volume_settings()?)?;
-            reporter.refuse(clashes::with_surroundings(
-                target,
-                plan,
-                snapshot,
-                &remote.surroundings(&snapshot.overview)?,
-            ))?;
+            let mut surroundings = remote.surroundings(&snapshot.overview)?;
+            adoption.inspect(|adoption| surroundings.remove_adopted(target, adoption));
+            reporter.refuse(clashes::with_surroundings(target, plan, snapshot, &surroundings))?;
         }
         Ok(checked)
     }
@@ -116,32 +145,15 @@ impl Checked {
     }
 
     pub(super) fn place(&mut self, remote: &Remote<'_>) -> anyhow::Result<()> {
-        let Self { request: Request { target, data, .. }, plan, snapshot, warnings, .. } = self;
-        let findings = DataCheck { remote, target, snapshot, options: data }.search(plan, warnings)?;
-        plan.place(target, snapshot, &findings).map_err(refusal)
-    }
-
-    /// Prints the facts about data that the plan's table does not show.
-    pub(super) fn warn(&self, remote: &Remote<'_>, reporter: &mut Reporter<'_>) {
-        self.warnings.iter().for_each(|warning| reporter.console.note(warning));
-        let is_replaced = |unit: &String| {
-            self.plan.services.values().any(|part| part.obsolete.contains(unit))
-                || self.plan.wanted().any(|wanted| !wanted.is_stored && wanted.unit.name == *unit)
+        let Self { request, plan, snapshot, warnings, .. } = self;
+        let (target, adoption) = (&request.target, request.adopted());
+        let survey = Survey {
+            findings: DataCheck { remote, target, snapshot, options: &request.data, adoption }
+                .search(plan, warnings)?,
+            locations: remote.locations(&snapshot.overview, plan.resources(target, adoption.is_some()))?,
+            adopted_node: adoption.map(|adoption| adoption.node.clone()),
         };
-        let is_inherited = |file: &ChangedFile| {
-            let mut contents = self.claims.iter().filter_map(|claim| claim.first_content.as_ref());
-            contents.any(|content| matches!(content, FirstContent::Changed(other) if other == file))
-        };
-        if self.snapshot.replicas(self.application()).any(|(name, _)| is_replaced(&name.unit())) {
-            let is_affected = |file: &ChangedFile| is_replaced(&file.unit) && !is_inherited(file);
-            containers::warn_about_changed_files(
-                remote,
-                self.application(),
-                &self.snapshot,
-                is_affected,
-                reporter.console,
-            );
-        }
+        plan.place(target, snapshot, &survey).map_err(refusal)
     }
 
     pub(super) fn sign(
@@ -159,27 +171,33 @@ impl Checked {
     pub(super) fn apply(
         mut self,
         remote: &Remote<'_>,
-        ledger: &mut Ledger,
+        stored: &mut StoredRecord,
         sealer: &Sealer,
         reporter: &mut Reporter<'_>,
     ) -> anyhow::Result<u8> {
-        let rows = PlanRow::all(&self.plan, &self.request.target);
-        reporter.line(&PlanRow::table(&rows));
+        let summary = self.summary(remote);
+        reporter.line(&summary.text());
         let replicas = ReplicaRow::all(self.application(), &self.snapshot);
         let is_settled = self.plan.changes_nothing()
             && self.revision.outcome == Outcome::Succeeded
-            && ledger.record.lease.is_none()
-            && !ledger.is_corrected
+            && stored.record.lease.is_none()
+            && !stored.is_corrected
             && self.claims.is_empty()
-            && replicas.iter().all(ReplicaRow::is_well);
+            && replicas
+                .iter()
+                .filter(|row| self.plan.services.contains_key(&row.service))
+                .all(ReplicaRow::is_well);
         let mut error = None;
         if !is_settled {
             let signed = self.sign(remote, sealer, reporter).context(UNCHANGED)?;
             // An upload can take longer than a lease lasts without a renewal, and does not affect what runs.
             data::claim(remote, &self.snapshot, &self.claims, reporter).context(UNCHANGED)?;
             let interruption = remote.process.defer_signals()?;
-            let result = ledger.locked(remote, |ledger| {
-                self.execute(&mut Driver { remote, ledger, interruption: &*interruption, reporter }, &signed)
+            let result = stored.locked(remote, |stored| {
+                self.execute_or_give_back(
+                    &mut Driver { remote, stored, interruption: &*interruption, reporter },
+                    &signed,
+                )
             });
             if let Err(error) = &result
                 && interruption.is_pending()
@@ -206,81 +224,39 @@ impl Checked {
         if error.is_none() && self.request.runs_jobs {
             cleanup::sign_again(remote, self.application(), &self.snapshot, reporter.console)?;
         }
-        self.warn_about_proxies(remote, reporter);
-        self.report(remote, &rows, is_settled, error.as_deref(), reporter)
+        self.report(remote, &summary, is_settled, error.as_deref(), reporter)
     }
 
-    fn report(
-        &self,
-        remote: &Remote<'_>,
-        rows: &[PlanRow],
-        is_settled: bool,
-        error: Option<&str>,
-        reporter: &mut Reporter<'_>,
-    ) -> anyhow::Result<u8> {
-        let secured = if error.is_none() {
-            https::secure(remote, &self.request.target, reporter)
-        } else {
-            BTreeSet::new()
-        };
-        let mut endpoints = self.endpoints(remote).concat();
-        for name in &secured {
-            endpoints = endpoints.replace(&format!("http://{name}/"), &format!("https://{name}/"));
-        }
-        let (application, number) = (self.application(), self.revision.number);
-        let replicas = ReplicaRow::all(application, &self.snapshot);
-        let troubles: Vec<String> = replicas.iter().filter_map(|row| row.trouble(application)).collect();
-        troubles.iter().filter(|_| error.is_none()).for_each(|trouble| reporter.console.note(trouble));
-        let state = match troubles[..] {
-            [] if is_settled => "up to date",
-            [] => "healthy",
-            _ => "not fully healthy",
-        };
-        let text = format!("{application} is {state}, at revision {number}.\n{endpoints}");
-        let has_failed_repair = error.is_some() && self.revision.outcome == Outcome::Succeeded;
-        let document = json!({
-            "application": application,
-            "revision": number,
-            "outcome": if has_failed_repair { Outcome::Failed } else { self.revision.outcome },
-            "error": error,
-            "https": secured,
-            "plan": rows,
-            "replicas": replicas,
-        });
-        reporter.result(&document, if error.is_some() { "" } else { &text })?;
-        Ok(if error.is_some() { EXIT_FAILED } else { EXIT_SUCCESS })
-    }
-
-    fn warn_about_proxies(&self, remote: &Remote<'_>, reporter: &mut Reporter<'_>) {
-        let services = self.request.target.services.values();
-        if services.flat_map(|service| &service.description.exposures).all(Exposure::is_host) {
-            return;
-        }
-        for (node, machine) in remote.nodes(&self.snapshot.overview) {
-            if machine.runs_proxy() == Some(false) {
-                reporter.console.note(&format!(
-                    "WARNING: the proxy is not running on {node}, so the routes and ports do not work there. \
-                     Run `corediscover doctor` on that machine"
-                ));
+    /// After a failed adoption, Compose's containers run again. An interrupted one continues when it is repeated.
+    fn execute_or_give_back(
+        &mut self,
+        driver: &mut Driver<'_, '_>,
+        signed: &Signed,
+    ) -> anyhow::Result<Option<String>> {
+        let stopped =
+            self.request.adoption.as_ref().map(|takeover| takeover.stop_compose(driver, &self.snapshot));
+        let result = stopped.unwrap_or(Ok(())).and_then(|()| self.execute(driver, signed));
+        let Some(takeover) = &self.request.adoption else { return result };
+        let resume = "to finish, repeat `corediscover deploy --adopt`. To return to Compose, run `corediscover app rm`, and \
+                      see \"The way back\" in the manual";
+        match &result {
+            Ok(None) => driver.reporter.console.note(&takeover.success_note()),
+            Err(_) if driver.interruption.is_pending() => {
+                driver
+                    .reporter
+                    .console
+                    .note(&format!("WARNING: Compose's containers are stopped\nhint: {resume}"));
+            }
+            _ => {
+                if let Err(error) = takeover.give_back(driver, self.request.timeout) {
+                    let cause = hint::causes(&error);
+                    driver.reporter.console.note(&format!(
+                        "WARNING: the return to Compose is incomplete: {cause}\nhint: {resume}"
+                    ));
+                }
             }
         }
-    }
-
-    /// One line for each URL and port.
-    fn endpoints(&self, remote: &Remote<'_>) -> Vec<String> {
-        let address = remote
-            .nodes(&self.snapshot.overview)
-            .first()
-            .map(|(_, machine)| machine.ip())
-            .unwrap_or_default();
-        let host = &if address.contains(':') { format!("[{address}]") } else { address };
-        let lines = self.revision.services.iter().flat_map(|(name, state)| {
-            state
-                .endpoints
-                .iter()
-                .map(move |endpoint| format!("  {name}: {}\n", endpoint.replace("ANY-MACHINE", host)))
-        });
-        lines.collect()
+        result
     }
 
     /// Returns the cause of a failure that has been reported.
@@ -289,9 +265,9 @@ impl Checked {
         let begin = remote.process.timestamp().as_second();
         // A revision that has succeeded before is only being repaired, so there is nothing to undo.
         let is_repair = self.revision.outcome == Outcome::Succeeded;
-        let previous = driver.ledger.record.current().filter(|_| !is_repair).cloned();
+        let previous = driver.stored.record.current().filter(|_| !is_repair).cloned();
         let mut rollout = self.rollout();
-        let last = driver.ledger.record.revisions.last();
+        let last = driver.stored.record.revisions.last();
         // A repair and a continued command are responsible for the replicas that they find.
         if !self.plan.changes_nothing()
             && !is_repair
@@ -304,13 +280,13 @@ impl Checked {
         if let Some(previous) = previous.as_ref().filter(|_| self.request.runs_jobs) {
             rollout.monitor_updates(&self.plan, &self.request.target, previous);
         }
-        driver.ledger.record.store(self.revision.clone());
-        driver.ledger.save(remote)?;
+        driver.stored.record.store(self.revision.clone());
+        driver.stored.save(remote)?;
         let failure = self.roll_out(driver, signed, &mut rollout)?;
         let reason = failure
             .as_ref()
             .map(|failure| format!("{}: {}", label(&failure.unit), detail::cause(&failure.reason)));
-        self.revision = driver.ledger.record.revisions.last().cloned().unwrap_or_default();
+        self.revision = driver.stored.record.revisions.last().cloned().unwrap_or_default();
         if let Some(failure) = &failure {
             driver.reporter.console.note(&hint::report(&diagnosis::explain(remote, failure, begin)));
             if is_repair {
@@ -318,8 +294,8 @@ impl Checked {
             }
             (self.revision.outcome, self.revision.reason) =
                 (Outcome::Failed, reason.clone().unwrap_or_default());
-            driver.ledger.record.store(self.revision.clone());
-            driver.ledger.save(remote)?;
+            driver.stored.record.store(self.revision.clone());
+            driver.stored.save(remote)?;
             if self
                 .undo(driver, previous.as_ref(), &rollout, failure)
                 .context("the rollback has failed too")?
@@ -329,10 +305,10 @@ impl Checked {
         } else {
             self.revision.outcome = Outcome::Succeeded;
         }
-        driver.ledger.record.store(self.revision.clone());
-        driver.ledger.save(remote)?;
+        driver.stored.record.store(self.revision.clone());
+        driver.stored.save(remote)?;
         let pruned =
-            cleanup::prune(remote, self.application(), &driver.ledger.record, driver.reporter.console);
+            cleanup::prune(remote, self.application(), &driver.stored.record, driver.reporter.console);
         if let Err(error) = pruned.and_then(|()| self.release_left_behind(remote)) {
             driver
                 .reporter

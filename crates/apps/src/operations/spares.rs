@@ -7,24 +7,26 @@ use super::Reporter;
 use super::connection::Completion;
 use super::images::Images;
 use super::remote::Remote;
-use crate::model::snapshot::Snapshot;
-use crate::model::target::{Service, Target};
+use super::revision::Checked;
+use crate::model::target::Service;
 
 /// A failure is only a warning, because the deployment itself does not need the image there.
 pub(super) fn pull(
     remote: &Remote<'_>,
-    target: &Target,
-    snapshot: &Snapshot,
+    checked: &Checked,
     images: &mut Images<'_>,
     reporter: &mut Reporter<'_>,
 ) {
-    let overview = &snapshot.overview;
-    for (name, Service { state, description, .. }) in &target.services {
+    let (Checked { request, snapshot, plan, .. }, overview) = (checked, &checked.snapshot.overview);
+    // During an adoption, a pull would prolong the outage. The adopted machine has all images already.
+    let is_adoption = request.adoption.is_some();
+    for (name, Service { state, description, .. }) in &request.target.services {
         let (image, rules) = (&description.image, &description.rules);
-        if !image.has_digest() || rules.pinned || rules.global || description.is_job || state.replicas == 0 {
+        let needs_spare = !rules.pinned && ((!rules.global && !description.is_job) || is_adoption);
+        if !image.has_digest() || !needs_spare || state.replicas == 0 || !plan.services.contains_key(name) {
             continue;
         }
-        let mut machines = remote.nodes(overview);
+        let mut machines = Vec::from_iter(remote.nodes(overview));
         machines.retain(|(node, _)| {
             overview.machines[node].drain == Drain::Off && snapshot.meets_constraints(description, node)
         });
@@ -32,7 +34,11 @@ pub(super) fn pull(
             overview.inventories.get(node).is_some_and(|one| one.images.contains(&image.reference))
         };
         machines.sort_by_key(|(node, _)| !is_reported(node));
-        let mut needed = if description.is_one_per_machine { state.replicas.saturating_add(1) } else { 2 };
+        let mut needed = match description.is_one_per_machine {
+            _ if is_adoption => u32::MAX,
+            true => state.replicas.saturating_add(1),
+            false => 2,
+        };
         for (node, host) in machines {
             if needed == 0 {
                 break;

@@ -14,20 +14,26 @@ use corediscover_scheduler::operations::deploy::next_version_at;
 use corediscover_scheduler::operations::sealing::Sealer;
 use corediscover_scheduler::operations::signers;
 
-use super::ledger::RETRY_TIME;
 use super::remote::Remote;
+use super::stored_record::RETRY_TIME;
 use crate::model::plan::Wanted;
 use crate::model::rollout::Order;
 use crate::model::snapshot::Snapshot;
-use crate::model::unit::{anchor, application_of};
+use crate::model::unit::{anchor_name, application_of};
 
 /// So few orders fit into one request, in which a unit and its pin arrive together.
 const ORDERS_PER_REQUEST: usize = 24;
 
+struct SignedSubmission {
+    submission: Submission,
+    /// The machine of a pinned unit.
+    node: Option<String>,
+}
+
 /// Signed units that are ready to be stored.
 #[derive(Default)]
 pub(super) struct Signed {
-    units: BTreeMap<String, (Submission, Option<String>)>,
+    units: BTreeMap<String, SignedSubmission>,
     /// The attachments that the table may lack, by unit.
     attachments: BTreeMap<String, Change>,
     /// The machines to which the application's units were pinned when the plan was made.
@@ -44,7 +50,7 @@ impl Signed {
         console: &mut dyn Console,
     ) -> anyhow::Result<Self> {
         let mut signed = Self::default();
-        for (Wanted { unit, home, .. }, desired) in wanted {
+        for (Wanted { unit, node, .. }, desired) in wanted {
             let replaces = overview.units.get(&unit.name).map(|stored| stored.version);
             let (name, text) = (unit.name.clone(), unit.text.clone());
             // A replica shares the attachments of its version, which is stored first.
@@ -59,7 +65,10 @@ impl Signed {
             });
             signed.units.insert(
                 name,
-                (Submission { unit, desired, replaces, ..Submission::default() }, home.clone()),
+                SignedSubmission {
+                    submission: Submission { unit, desired, replaces, ..Submission::default() },
+                    node: node.clone(),
+                },
             );
         }
         let application = signed.units.keys().find_map(|name| application_of(name));
@@ -67,7 +76,7 @@ impl Signed {
             UnitName::parse(name).is_some_and(|name| Some(name.application) == application)
         });
         signed.pins = pins.map(|(name, pin)| (name.clone(), pin.node.clone())).collect();
-        let submissions = signed.units.values_mut().map(|(submission, _)| submission);
+        let submissions = signed.units.values_mut().map(|one| &mut one.submission);
         signers::sign(&remote.connection.key_files(), overview, submissions, console)?;
         Ok(signed)
     }
@@ -113,9 +122,9 @@ impl Signed {
     /// `fleet move` does not take the lease, and the plan would start the unit on the old copy of its data.
     fn check_pins(&self, overview: &Overview) -> anyhow::Result<()> {
         for (name, planned) in &self.pins {
-            let home = self.units.get(name).and_then(|(_, home)| home.as_ref());
+            let node = self.units.get(name).and_then(|one| one.node.as_ref());
             let has_moved =
-                overview.pins.get(name).is_some_and(|pin| pin.node != *planned && home != Some(&pin.node));
+                overview.pins.get(name).is_some_and(|pin| pin.node != *planned && node != Some(&pin.node));
             if has_moved || overview.transfer_of(name).is_some() {
                 return Err(fault(
                     format!("another command has moved {name} meanwhile"),
@@ -130,7 +139,7 @@ impl Signed {
         let mut changes = Vec::new();
         match order {
             Order::Launch { unit: name, hold } => {
-                let (submission, home) = &self.units[name];
+                let SignedSubmission { submission, node } = &self.units[name];
                 if overview.units.get(name).is_none_or(|stored| stored.version != submission.unit.version) {
                     changes.extend(self.attachments.get(name).cloned());
                     changes.push(Change::Put(Box::new(Submission { hold: *hold, ..submission.clone() })));
@@ -139,8 +148,8 @@ impl Signed {
                 let pin = overview.pins.get(name);
                 let is_stale = pin.is_some_and(|pin| pin.problem.is_some())
                     && (submission.desired == Phase::Inactive || !overview.units.contains_key(name));
-                if pin.map(|pin| &pin.node) != home.as_ref() || is_stale {
-                    changes.push(Change::Unpin { name: name.clone(), to: home.clone() });
+                if pin.map(|pin| &pin.node) != node.as_ref() || is_stale {
+                    changes.push(Change::Unpin { name: name.clone(), to: node.clone() });
                 }
             }
             Order::Advance { unit, node } => {
@@ -182,8 +191,7 @@ pub(super) fn update_anchors(
         let Some(pin) = pins.get(&name.unit()).filter(|pin| pin.problem.is_none() && has_data) else {
             continue;
         };
-        let anchors =
-            description.stores(name.instance).map(|(store, _)| anchor(application, &store, false).0);
+        let anchors = description.stores(name.instance).map(|store| anchor_name(application, &store));
         let stale = anchors.filter(|name| snapshot.files.contains_key(name) && pins.get(name) != Some(pin));
         changes.extend(stale.map(|name| Change::Unpin { name, to: Some(pin.node.clone()) }));
     }

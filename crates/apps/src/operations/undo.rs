@@ -10,7 +10,6 @@ use super::driver::Driver;
 use super::revision::{Checked, Request};
 use super::submission::{self, Signed};
 use super::{diagnosis, refusal};
-use crate::model::data::DataOptions;
 use crate::model::plan::{Action, Wanted};
 use crate::model::record::Revision;
 use crate::model::rollout::{Failure, Rollout};
@@ -61,6 +60,9 @@ impl Checked {
     ) -> anyhow::Result<bool> {
         let (remote, application) = (driver.remote, self.application());
         let is_job = UnitName::parse(&failure.unit).is_some_and(|name| name.instance.starts_with(JOB_PREFIX));
+        if self.request.adoption.is_some() {
+            return Ok(false);
+        }
         if is_job && failure.is_timeout {
             driver.reporter.console.note(
                 "note: the job keeps running, and nothing is rolled back. Repeat the command to wait for it",
@@ -93,14 +95,8 @@ impl Checked {
             .filter(|name| !kept.contains(*name) && self.plan.services[*name].action != Action::Run)
             .cloned()
             .collect();
-        let request = Request {
-            action: String::new(),
-            target,
-            runs_jobs: false,
-            only: Some(only),
-            data: DataOptions::default(),
-            timeout: self.request.timeout,
-        };
+        let request =
+            Request { only: Some(only), ..Request::new(String::new(), target, self.request.timeout) };
         let mut back = request.plan(previous.clone(), snapshot)?;
         back.plan.services.retain(|_, part| part.action != Action::Keep);
         if newer.is_empty() || !back.plan.services.is_empty() {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::io::{self, Write as _};
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::Context as _;
@@ -11,9 +11,12 @@ use corediscover_host::bounded;
 use corediscover_host::console::Console;
 use corediscover_host::files::read_at_most;
 use corediscover_host::hint::{WithHint as _, fault};
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::json;
 
-use crate::model::compose::{Project, entries, text_map, unescaped};
+use crate::model::Problem;
+use crate::model::compose::{Project, Service, unescaped, without_parents};
 
 const FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 const FILE_VARIABLE: &str = "COMPOSE_FILE";
@@ -110,10 +113,11 @@ impl<'a> Compose<'a> {
 
     pub fn project_name(&self) -> anyhow::Result<String> {
         let (json, _) = self.config(self.options, &["--format=json"], &self.input)?;
-        Ok(parse(&json)?["name"].as_str().unwrap_or_default().to_owned())
+        Ok(parse::<Named>(&json)?.name)
     }
 
-    pub fn project(&self, output: &mut dyn Console) -> anyhow::Result<Project> {
+    /// The inner result has the values that Compose has accepted, but that we cannot use.
+    pub fn project(&self, output: &mut dyn Console) -> anyhow::Result<Result<Project, Vec<Problem>>> {
         let config = |flags: &[&str]| self.config(self.options, flags, &self.input);
         let (json, probed) = std::thread::scope(|scope| {
             let probed = scope.spawn(|| self.probe_defaults());
@@ -142,9 +146,10 @@ impl<'a> Compose<'a> {
         // The parser's own message would quote the file, which has secrets.
         let yaml =
             serde_saphyr::from_str(&yaml).ok().context("cannot parse the YAML that Compose has printed")?;
-        let mut project = Project::new(&directory, parse(&json)?, yaml);
         // The short syntax creates its source, and Compose prints the key only if that is not its default.
-        project.requires_sources = probed["volumes"][0]["bind"]["create_host_path"] == true;
+        let requires_sources = probed.volumes.iter().any(|mount| mount.bind.create_host_path == Some(true));
+        let mut project = Project::new(&directory, parse(&json)?, &yaml);
+        project.iter_mut().for_each(|project| project.requires_sources = requires_sources);
         Ok(project)
     }
 
@@ -153,16 +158,16 @@ impl<'a> Compose<'a> {
         &self,
         options: &ProjectOptions,
         variables: impl IntoIterator<Item = &'n str>,
-    ) -> anyhow::Result<Value> {
+    ) -> anyhow::Result<Service> {
         let environment: BTreeSet<&str> = variables.into_iter().collect();
         let service = json!({"image": "none", "environment": environment, "volumes": ["/source:/target"]});
         let file = json!({"name": "probe", "services": {"probe": service}});
         let options = ProjectOptions { files: vec!["-".into()], ..options.clone() };
         let (json, _) = self.config(&options, &["--format=json"], file.to_string().as_bytes())?;
-        Ok(parse(&json)?["services"]["probe"].take())
+        Ok(parse::<Probed>(&json)?.services.remove("probe").unwrap_or_default())
     }
 
-    fn probe_defaults(&self) -> anyhow::Result<Value> {
+    fn probe_defaults(&self) -> anyhow::Result<Service> {
         // With `--file`, the `.env` of the working directory does not belong to the project.
         let mut options = self.options.clone();
         if !options.files.is_empty() {
@@ -172,9 +177,9 @@ impl<'a> Compose<'a> {
     }
 
     /// Returns flags that select the same files from any working directory, and the project's directory.
-    fn locate(&self, probed: &Value) -> (ProjectOptions, PathBuf) {
+    fn locate(&self, probed: &Service) -> (ProjectOptions, PathBuf) {
         let mut options = self.options.clone();
-        let listed = probed["environment"][FILE_VARIABLE].as_str().unwrap_or_default();
+        let listed = variable(probed, FILE_VARIABLE).unwrap_or_default();
         let is_listed = options.files.is_empty() && !listed.is_empty();
         if is_listed {
             options.files = std::env::split_paths(listed).collect();
@@ -202,15 +207,7 @@ impl<'a> Compose<'a> {
         let has_file = |directory: &&Path| FILE_NAMES.iter().any(|name| directory.join(name).exists());
         let found = || self.working_directory.ancestors().find(has_file).map(Path::to_owned);
         let directory = options.directory.clone().or_else(of_first_file).or_else(found);
-        let mut cleaned = PathBuf::new();
-        for component in self.working_directory.join(directory.unwrap_or_default()).components() {
-            if component == Component::ParentDir {
-                cleaned.pop();
-            } else {
-                cleaned.push(component);
-            }
-        }
-        cleaned
+        without_parents(&self.working_directory.join(directory.unwrap_or_default()))
     }
 
     /// Whether the project has its name only from its directory, which unrelated projects may share.
@@ -221,8 +218,7 @@ impl<'a> Compose<'a> {
         let (options, directory) = self.locate(&self.probe_defaults()?);
         // Compose sets the variable for its own files, so the probe's own name means that the operator has not set it.
         let probed = self.probe(&options, [NAME_VARIABLE])?;
-        let is_set =
-            probed["environment"][NAME_VARIABLE].as_str().is_some_and(|name| !["", "probe"].contains(&name));
+        let is_set = variable(&probed, NAME_VARIABLE).is_some_and(|name| !["", "probe"].contains(&name));
         let has_name = |content: &[u8]| {
             let text = String::from_utf8_lossy(content);
             let mut keys =
@@ -238,14 +234,15 @@ impl<'a> Compose<'a> {
 
     /// The variables that secrets and configs name.
     pub fn variables(&self, project: &Project) -> anyhow::Result<BTreeMap<String, String>> {
-        let definitions = entries(&project.model["secrets"]).chain(entries(&project.model["configs"]));
+        let definitions = project.secrets.values().chain(project.configs.values());
         let names: Vec<&str> =
-            definitions.filter_map(|(_, definition)| definition["environment"].as_str()).collect();
+            definitions.filter_map(|definition| definition.environment.as_deref()).collect();
         if names.is_empty() {
             return Ok(BTreeMap::new());
         }
         let (options, _) = self.locate(&self.probe_defaults()?);
-        Ok(text_map(&self.probe(&options, names)?["environment"]))
+        let variables = self.probe(&options, names)?.environment.into_iter();
+        Ok(variables.filter_map(|(name, value)| Some((name, value?))).collect())
     }
 
     /// Compose's output goes to standard error, so that it does not mix with JSON.
@@ -271,7 +268,22 @@ fn run(command: &mut Command, input: &[u8]) -> anyhow::Result<std::process::Outp
     })
 }
 
-fn parse(json: &str) -> anyhow::Result<Value> {
+#[derive(Deserialize)]
+struct Named {
+    #[serde(default)]
+    name: String,
+}
+
+#[derive(Deserialize)]
+struct Probed {
+    services: BTreeMap<String, Service>,
+}
+
+fn variable<'s>(service: &'s Service, name: &str) -> Option<&'s str> {
+    service.environment.get(name)?.as_deref()
+}
+
+fn parse<T: DeserializeOwned>(json: &str) -> anyhow::Result<T> {
     serde_json::from_str(json)
         .context("cannot parse the output of `docker compose config`")
         .hint("upgrade Compose")

@@ -6,9 +6,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
 
-use corediscover_apps::model::compose::{Project, entries, items, texts, unescaped};
+use corediscover_apps::model::compose::{Project, unescaped};
 use corediscover_apps::model::image::Image;
-use corediscover_apps::model::translate::{DATA_DIRECTORY, Inputs, Translated, local_paths, translate};
+use corediscover_apps::model::local::{Circumstances, DATA_DIRECTORY};
+use corediscover_apps::model::translate::{Inputs, Translated, translate};
 use corediscover_apps::model::unit::Description;
 use corediscover_apps::workstation::read_local;
 use corediscover_catalog::network::DOCKER_LABEL;
@@ -56,13 +57,20 @@ impl Application {
     fn translate(&self) -> BTreeMap<String, Translated> {
         let model = serde_json::from_str(&unescaped(&self.compose(&["config", "--format=json"]))).unwrap();
         let yaml = serde_saphyr::from_str(&unescaped(&self.compose(&["config"]))).unwrap();
-        let project = Project::new(&self.workstation.project(), model, yaml);
+        let project = Project::new(&self.workstation.project(), model, &yaml).unwrap();
+        let circumstances = Circumstances {
+            choices: &BTreeMap::new(),
+            earlier: &[],
+            adopted: &BTreeMap::new(),
+            can_sync: true,
+            own_user: 0,
+        };
         let image = Image { reference: image().to_owned(), ..Image::unresolved(image()) };
         let inputs = Inputs {
             domain: "consul".to_owned(),
-            paths: local_paths(&project).into_iter().map(|path| (path.clone(), read_local(&path))).collect(),
+            local: read_local(&project, circumstances),
             variables: [("TOKEN".to_owned(), "token".to_owned())].into(),
-            images: project.services().map(|(name, _)| (name.to_owned(), image.clone())).collect(),
+            images: project.services.keys().map(|name| (name.to_owned(), image.clone())).collect(),
             ..Inputs::default()
         };
         translate(&project, &inputs).unwrap().services
@@ -101,6 +109,18 @@ impl Drop for Application {
         let volumes = docker(&["volume", "ls", "--quiet", "--filter", &format!("name=^{}_", self.name)]);
         drop(bare_command("docker").args(["volume", "rm"]).args(volumes.lines()).output());
     }
+}
+
+fn entries(value: &Value) -> impl Iterator<Item = (&str, &Value)> {
+    value.as_object().into_iter().flatten().map(|(key, value)| (key.as_str(), value))
+}
+
+fn items(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().into_iter().flatten()
+}
+
+fn texts(value: &Value) -> Vec<String> {
+    items(value).map(|item| item.as_str().unwrap().to_owned()).collect()
 }
 
 fn inspect(container: &str) -> Value {

@@ -65,32 +65,39 @@ fn each_refused_key_is_reported_with_its_service_and_a_fix() {
     let workstation = Workstation::with_compose(
         "services:
           db: {image: db, mac_address: '02:00:00:00:00:01'}
-          web: {image: web, volumes_from: [db]}",
+          web: {image: web, external_links: [other]}",
     );
     let parts = [
         "services.db.mac_address: ",
-        "hint: remove the key, and use the service's name",
-        "services.web.volumes_from: ",
-        "hint: list the same named volume in both services",
+        "hint: move the key into",
+        "services.web.external_links: ",
+        "hint: put both services into an external network",
         "2 problems",
     ];
     workstation.assert_refused(&[], &parts);
 }
 
 #[test]
-fn a_file_over_the_limit_is_refused() {
+fn files_over_the_limit_are_refused_without_being_read() {
     let workstation = Workstation::with_compose("services: {web: {image: web, volumes: ['./big:/big:ro']}}");
-    workstation.write("big", &"x".repeat((1 << 20) + 1));
-    workstation
-        .assert_refused(&[], &["services.web.volumes: ./big", "1 MiB", "hint: copy it into the image"]);
+    workstation.write("big/first", &"x".repeat(2 << 20));
+    assert_eq!(plan(&workstation, &[])["outcome"], "planned");
+    // The file is sparse, and no machine could read it into memory.
+    std::fs::File::create(workstation.project().join("big/second")).unwrap().set_len(1 << 40).unwrap();
+    workstation.assert_refused(
+        &[],
+        &["services.web.volumes: ", "./big has 1", "256", "hint: copy it into the image"],
+    );
 }
 
 #[test]
-fn names_that_are_too_long_are_refused() {
-    let long = "n".repeat(56);
-    let workstation = Workstation::with_compose(&format!("services: {{{long}: {{image: web}}}}"));
-    workstation.assert_refused(&[], &[&format!("services.{long}: "), "longer than 57", "hint: rename"]);
-    workstation.assert_refused(&["-p", &"p".repeat(57)], &["cannot be the name of an application", "use -p"]);
+fn names_are_limited_only_by_dns_and_systemd() {
+    let service = |length: usize| format!("services: {{{}: {{image: web}}}}", "n".repeat(length));
+    let workstation = Workstation::with_compose(&service(63));
+    assert_eq!(plan(&workstation, &["-p", &"p".repeat(90)])["outcome"], "planned");
+    workstation.assert_refused(&["-p", &"p".repeat(91)], &["cannot be the name of an application", "use -p"]);
+    workstation.write("compose.yaml", &service(64));
+    workstation.assert_refused(&[], &["cannot be a DNS name", "hint: rename"]);
 }
 
 #[test]

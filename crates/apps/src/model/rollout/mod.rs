@@ -1,6 +1,6 @@
-//! Carries out a plan: decides from each new overview what to start and to stop next.
+//! Executes a plan: decides from each new overview what to start and to stop next.
 //!
-//! Each service has a lane of steps. The lanes advance together, as far as `depends_on` allows.
+//! Each service has a sequence of steps. The sequences advance together, as far as `depends_on` allows.
 
 mod monitor;
 mod steps;
@@ -26,13 +26,13 @@ use super::snapshot::Snapshot;
 use super::target::{Service, Target};
 
 /// The time for a replica to recover from a crash. It allows for one restart.
-const PATIENCE: Duration = Duration::from_secs(8);
+const RECOVERY_TIME: Duration = Duration::from_secs(8);
 /// Many programs crash until their database accepts connections.
-const PATIENCE_WITH_NEW_DEPENDENCIES: Duration = Duration::from_secs(45);
+const RECOVERY_TIME_WITH_NEW_DEPENDENCIES: Duration = Duration::from_secs(45);
 
 // No service has such a name.
-const STOPPING_LANE: &str = "(stopping)";
-const REMAINING_LANE: &str = "(remaining)";
+const STOPPING_SEQUENCE: &str = "(stopping)";
+const REMAINING_SEQUENCE: &str = "(remaining)";
 
 /// A change to the table.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,13 +43,20 @@ pub enum Order {
     Destroy(String),
 }
 
+/// The result of one call of [`Rollout::advance`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Turn {
+pub struct Tick {
     pub orders: Vec<Order>,
     /// The units that have become ready.
     pub ready: Vec<String>,
-    /// The units that are not ready yet, with the reasons.
-    pub waiting: Vec<(String, String)>,
+    pub waiting: Vec<Waiting>,
+}
+
+/// A unit that is not ready yet.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Waiting {
+    pub unit: String,
+    pub reason: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,12 +81,13 @@ enum Stage {
 }
 
 #[derive(Debug, Clone, Default)]
-struct Lane {
+struct Sequence {
     steps: VecDeque<Step>,
     stage: Stage,
     depends_on: BTreeMap<String, Condition>,
     is_new: bool,
-    patience: Duration,
+    /// How long a unit may count as failed before the rollout fails.
+    recovery_time: Duration,
     /// When the orders of the first step were given.
     began: Option<Duration>,
     /// When each unit was first seen to have failed.
@@ -87,7 +95,7 @@ struct Lane {
 }
 
 pub struct Rollout {
-    lanes: BTreeMap<String, Lane>,
+    sequences: BTreeMap<String, Sequence>,
     /// The units that have yet to be launched.
     pending: BTreeSet<String>,
     /// The machines of the units that were destroyed.
@@ -107,7 +115,7 @@ impl Rollout {
             })
         };
         let states = target.states();
-        let lanes = plan.services.iter().map(|(name, part)| {
+        let sequences = plan.available().map(|(name, part)| {
             let service = target.services.get(name);
             let depends_on = steps::dependencies(&states, name);
             let stage = match service {
@@ -116,46 +124,48 @@ impl Rollout {
                 None => Stage::Last,
             };
             // A file often omits `depends_on`, and relies on restarts.
-            let patience = if part.action == Action::Run {
+            let recovery_time = if part.action == Action::Run {
                 Duration::ZERO
             } else if plan
                 .services
                 .keys()
                 .any(|other| other != name && changes(other, depends_on.contains_key(other)))
             {
-                PATIENCE_WITH_NEW_DEPENDENCIES
+                RECOVERY_TIME_WITH_NEW_DEPENDENCIES
             } else {
-                PATIENCE
+                RECOVERY_TIME
             };
             let steps = steps::of_service(name, part, target, snapshot);
             (
                 name.clone(),
-                Lane {
+                Sequence {
                     steps,
                     stage,
                     depends_on,
                     is_new: part.action == Action::Create,
-                    patience,
-                    ..Lane::default()
+                    recovery_time,
+                    ..Sequence::default()
                 },
             )
         });
         let pending = plan.wanted().filter(|wanted| !wanted.is_stored).map(|wanted| wanted.unit.name.clone());
-        let services = plan.services.values().filter(|part| part.action != Action::Run);
+        let services = plan.available().map(|(_, part)| part).filter(|part| part.action != Action::Run);
         let replicas = services.flat_map(|part| &part.replicas).map(|wanted| wanted.unit.name.clone());
-        let verification = Lane {
+        let verification = Sequence {
             steps: [Step::Wait(replicas.collect()), Step::Monitor].into(),
             stage: Stage::Verification,
-            patience: PATIENCE_WITH_NEW_DEPENDENCIES,
-            ..Lane::default()
+            recovery_time: RECOVERY_TIME_WITH_NEW_DEPENDENCIES,
+            ..Sequence::default()
         };
-        let mut lanes: BTreeMap<String, Lane> = lanes.chain([(String::new(), verification)]).collect();
-        let remaining = steps::stop_remaining(plan, target, lanes.values().flat_map(|lane| &lane.steps));
+        let mut sequences: BTreeMap<String, Sequence> =
+            sequences.chain([(String::new(), verification)]).collect();
+        let remaining =
+            steps::stop_remaining(plan, target, sequences.values().flat_map(|sequence| &sequence.steps));
         if !remaining.is_empty() {
-            let lane = Lane { steps: remaining, stage: Stage::Remaining, ..Lane::default() };
-            lanes.insert(REMAINING_LANE.to_owned(), lane);
+            let sequence = Sequence { steps: remaining, stage: Stage::Remaining, ..Sequence::default() };
+            sequences.insert(REMAINING_SEQUENCE.to_owned(), sequence);
         }
-        Self::with_lanes(lanes, pending.collect(), timeout)
+        Self::with_sequences(sequences, pending.collect(), timeout)
             .after_stopping(&target.application, &snapshot.overview)
     }
 
@@ -166,9 +176,12 @@ impl Rollout {
             |unit: &&String| UnitName::parse(unit).is_some_and(|name| name.application == application);
         let units: Vec<String> = overview.stopping.iter().filter(is_own).cloned().collect();
         if !units.is_empty() {
-            let lane =
-                Lane { steps: [Step::AwaitRemoval(units)].into(), stage: Stage::First, ..Lane::default() };
-            self.lanes.insert(STOPPING_LANE.to_owned(), lane);
+            let sequence = Sequence {
+                steps: [Step::AwaitRemoval(units)].into(),
+                stage: Stage::First,
+                ..Sequence::default()
+            };
+            self.sequences.insert(STOPPING_SEQUENCE.to_owned(), sequence);
         }
         self
     }
@@ -178,7 +191,7 @@ impl Rollout {
         let kept = plan.wanted().filter(|wanted| wanted.is_stored).map(|wanted| &wanted.unit.name);
         let ignored: BTreeSet<&String> =
             kept.filter(|unit| progress(overview, unit, None, true) != Progress::Done).collect();
-        for step in self.lanes.values_mut().flat_map(|lane| &mut lane.steps) {
+        for step in self.sequences.values_mut().flat_map(|sequence| &mut sequence.steps) {
             if let Step::Start(units) | Step::Wait(units) = step {
                 units.retain(|unit| !ignored.contains(unit));
             }
@@ -202,22 +215,30 @@ impl Rollout {
 
     pub fn wait_for(unit: &str, timeout: Duration) -> Self {
         let is_job = UnitName::parse(unit).is_some_and(|name| name.replica().is_none());
-        let patience = if is_job { Duration::ZERO } else { PATIENCE_WITH_NEW_DEPENDENCIES };
-        let lane = Lane { steps: [Step::Wait(vec![unit.to_owned()])].into(), patience, ..Lane::default() };
-        Self::with_lanes([(String::new(), lane)].into(), BTreeSet::new(), timeout)
+        let recovery_time = if is_job { Duration::ZERO } else { RECOVERY_TIME_WITH_NEW_DEPENDENCIES };
+        let sequence = Sequence {
+            steps: [Step::Wait(vec![unit.to_owned()])].into(),
+            recovery_time,
+            ..Sequence::default()
+        };
+        Self::with_sequences([(String::new(), sequence)].into(), BTreeSet::new(), timeout)
     }
 
     /// Restarts the units of each service, one at a time.
     pub fn restart(services: &BTreeMap<String, Restart>, timeout: Duration) -> Self {
-        let lane = |Restart { units, stand_in }: &Restart| {
+        let sequence = |Restart { units, stand_in }: &Restart| {
             let stand_in = stand_in.iter().map(|wanted| vec![wanted.unit.name.clone()]);
             let restarts = units.iter().cloned().map(Step::Restart);
             let steps = stand_in.clone().map(Step::Start).chain(restarts).chain(stand_in.map(Step::Stop));
-            Lane { steps: steps.collect(), patience: PATIENCE_WITH_NEW_DEPENDENCIES, ..Lane::default() }
+            Sequence {
+                steps: steps.collect(),
+                recovery_time: RECOVERY_TIME_WITH_NEW_DEPENDENCIES,
+                ..Sequence::default()
+            }
         };
         let stand_ins = services.values().flat_map(|service| &service.stand_in);
-        Self::with_lanes(
-            services.iter().map(|(name, service)| (name.clone(), lane(service))).collect(),
+        Self::with_sequences(
+            services.iter().map(|(name, service)| (name.clone(), sequence(service))).collect(),
             stand_ins.filter(|wanted| !wanted.is_stored).map(|wanted| wanted.unit.name.clone()).collect(),
             timeout,
         )
@@ -233,18 +254,22 @@ impl Rollout {
                 .push(unit);
         }
         let states = revision.map(|revision| revision.services.clone()).unwrap_or_default();
-        let lanes = by_service.into_iter().map(|(name, units)| {
+        let sequences = by_service.into_iter().map(|(name, units)| {
             let dependents =
                 states.keys().filter(|other| steps::dependencies(&states, other).contains_key(&name));
             let depends_on = dependents.map(|other| (other.clone(), Condition::Ready)).collect();
-            (name, Lane { steps: [Step::Stop(units)].into(), depends_on, ..Lane::default() })
+            (name, Sequence { steps: [Step::Stop(units)].into(), depends_on, ..Sequence::default() })
         });
-        Self::with_lanes(lanes.collect(), BTreeSet::new(), timeout)
+        Self::with_sequences(sequences.collect(), BTreeSet::new(), timeout)
     }
 
-    fn with_lanes(lanes: BTreeMap<String, Lane>, pending: BTreeSet<String>, timeout: Duration) -> Self {
+    fn with_sequences(
+        sequences: BTreeMap<String, Sequence>,
+        pending: BTreeSet<String>,
+        timeout: Duration,
+    ) -> Self {
         Self {
-            lanes,
+            sequences,
             pending,
             stopping: BTreeMap::new(),
             monitor: Monitor::default(),
@@ -254,54 +279,56 @@ impl Rollout {
     }
 
     pub fn is_done(&self) -> bool {
-        self.lanes.values().all(|lane| lane.steps.is_empty())
+        self.sequences.values().all(|sequence| sequence.steps.is_empty())
     }
 
     pub fn has_launched(&self, unit: &str) -> bool {
         !self.pending.contains(unit)
     }
 
-    /// `overview` must include the effects of all earlier orders. After a failure, the orders in `turn` are void.
-    pub fn advance(&mut self, overview: &Overview, now: Duration, turn: &mut Turn) -> Result<(), Failure> {
-        let names: Vec<String> = self.lanes.keys().cloned().collect();
-        for lane in self.lanes.values_mut().filter(|lane| lane.began.is_some()) {
-            let is_complete = match lane.steps[0] {
-                Step::Monitor => self.monitor.is_over(turn),
-                _ => lane.check(overview, now, self.timeout, &self.stopping, turn)?,
+    /// `overview` must include the effects of all earlier orders. After a failure, the orders in `tick` are void.
+    pub fn advance(&mut self, overview: &Overview, now: Duration, tick: &mut Tick) -> Result<(), Failure> {
+        let names: Vec<String> = self.sequences.keys().cloned().collect();
+        for sequence in self.sequences.values_mut().filter(|sequence| sequence.began.is_some()) {
+            let is_complete = match sequence.steps[0] {
+                Step::Monitor => self.monitor.is_over(tick),
+                _ => sequence.check(overview, now, self.timeout, &self.stopping, tick)?,
             };
             if is_complete {
-                lane.steps.pop_front();
-                lane.began = None;
+                sequence.steps.pop_front();
+                sequence.began = None;
             }
         }
-        self.monitor.check(overview, now, turn)?;
+        self.monitor.check(overview, now, tick)?;
         for name in names {
-            let lane = &self.lanes[&name];
-            let Some(step) =
-                lane.steps.front().filter(|_| lane.began.is_none() && self.may_begin(lane, overview))
+            let sequence = &self.sequences[&name];
+            let Some(step) = sequence
+                .steps
+                .front()
+                .filter(|_| sequence.began.is_none() && self.may_begin(sequence, overview))
             else {
                 continue;
             };
             let orders = self.orders(&step.clone(), overview);
-            self.touched.extend((!orders.is_empty() && name != REMAINING_LANE).then(|| name.clone()));
-            turn.orders.extend(orders);
-            self.lanes.entry(name).or_default().began = Some(now);
+            self.touched.extend((!orders.is_empty() && name != REMAINING_SEQUENCE).then(|| name.clone()));
+            tick.orders.extend(orders);
+            self.sequences.entry(name).or_default().began = Some(now);
         }
         // Only a record that was edited by hand can have a cycle of dependencies.
-        if self.lanes.values().all(|lane| lane.began.is_none()) {
-            self.lanes.values_mut().for_each(|lane| lane.depends_on.clear());
+        if self.sequences.values().all(|sequence| sequence.began.is_none()) {
+            self.sequences.values_mut().for_each(|sequence| sequence.depends_on.clear());
         }
         Ok(())
     }
 
-    fn may_begin(&self, lane: &Lane, overview: &Overview) -> bool {
+    fn may_begin(&self, sequence: &Sequence, overview: &Overview) -> bool {
         // The name of a service resolves once it is registered.
         let is_registered = |unit: &String| {
             let mut copies = overview.units.get(unit).into_iter().flat_map(UnitView::current);
             copies.any(|(_, copy)| !copy.state.services.is_empty())
         };
         let is_met = |(name, condition): (&String, &Condition)| match self
-            .lanes
+            .sequences
             .get(name)
             .map(|other| (other, other.steps.front()))
         {
@@ -311,8 +338,8 @@ impl Rollout {
             Some((_, Some(_))) => false,
             _ => true,
         };
-        self.lanes.values().all(|other| other.stage >= lane.stage || other.steps.is_empty())
-            && lane.depends_on.iter().all(is_met)
+        self.sequences.values().all(|other| other.stage >= sequence.stage || other.steps.is_empty())
+            && sequence.depends_on.iter().all(is_met)
     }
 
     fn orders(&mut self, step: &Step, overview: &Overview) -> Vec<Order> {
@@ -349,7 +376,7 @@ impl Rollout {
     }
 }
 
-impl Lane {
+impl Sequence {
     /// Whether the first step is complete.
     fn check(
         &mut self,
@@ -357,7 +384,7 @@ impl Lane {
         now: Duration,
         timeout: Duration,
         stopping: &BTreeMap<String, Vec<String>>,
-        turn: &mut Turn,
+        tick: &mut Tick,
     ) -> Result<bool, Failure> {
         let (units, node) = match &self.steps[0] {
             Step::Start(units) | Step::Wait(units) | Step::Stop(units) | Step::AwaitRemoval(units) => {
@@ -387,14 +414,17 @@ impl Lane {
             let reason = match state {
                 Progress::Done => {
                     self.failing.remove(unit);
-                    turn.ready.extend((!stopping.contains_key(unit) && node.is_none()).then(|| unit.clone()));
+                    tick.ready.extend((!stopping.contains_key(unit) && node.is_none()).then(|| unit.clone()));
                     continue;
                 }
                 Progress::Failed(reason) => {
                     // The scheduler tries another machine for a unit whose image is missing.
-                    let patience =
-                        self.patience.max(if reason.contains(NO_IMAGE) { PATIENCE } else { Duration::ZERO });
-                    if now >= *self.failing.entry(unit.clone()).or_insert(now) + patience
+                    let recovery_time = self.recovery_time.max(if reason.contains(NO_IMAGE) {
+                        RECOVERY_TIME
+                    } else {
+                        Duration::ZERO
+                    });
+                    if now >= *self.failing.entry(unit.clone()).or_insert(now) + recovery_time
                         || reason.contains(PULL_FAILED)
                     {
                         return failure(reason, false);
@@ -409,7 +439,7 @@ impl Lane {
                     true,
                 );
             }
-            turn.waiting.push((unit.clone(), detail::cause(&reason).to_owned()));
+            tick.waiting.push(Waiting { unit: unit.clone(), reason: detail::cause(&reason).to_owned() });
             is_complete = false;
         }
         Ok(is_complete)

@@ -7,7 +7,7 @@ use corediscover_base::duration;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_scheduler::model::progress::{Progress, progress};
 
-use super::{Failure, Turn};
+use super::{Failure, Tick, Waiting};
 
 #[derive(Debug, Clone, Copy)]
 struct Watch {
@@ -25,10 +25,10 @@ impl Monitor {
         self.0.insert(unit, Watch { duration, since: None });
     }
 
-    /// `turn` has the units that have just become ready.
-    pub(super) fn check(&mut self, overview: &Overview, now: Duration, turn: &Turn) -> Result<(), Failure> {
+    /// `tick` has the units that have just become ready.
+    pub(super) fn check(&mut self, overview: &Overview, now: Duration, tick: &Tick) -> Result<(), Failure> {
         for (unit, watch) in &mut self.0 {
-            if turn.ready.contains(unit) {
+            if tick.ready.contains(unit) {
                 watch.since.get_or_insert(now);
             }
             if let (Some(_), Progress::Failed(reason)) = (watch.since, progress(overview, unit, None, true)) {
@@ -39,19 +39,17 @@ impl Monitor {
         Ok(())
     }
 
-    /// Adds the units that are being watched to `turn`, and returns whether there are none.
-    pub(super) fn is_over(&self, turn: &mut Turn) -> bool {
+    /// Adds the units that are being watched to `tick`, and returns whether there are none.
+    pub(super) fn is_over(&self, tick: &mut Tick) -> bool {
         let watched = self.0.iter().filter(|(_, watch)| watch.since.is_some());
-        let before = turn.waiting.len();
-        turn.waiting.extend(watched.map(|(unit, watch)| {
-            (
-                unit.clone(),
-                format!(
-                    "it must run for {}, as update_config.monitor requests",
-                    duration::format(watch.duration)
-                ),
-            )
+        let before = tick.waiting.len();
+        tick.waiting.extend(watched.map(|(unit, watch)| Waiting {
+            unit: unit.clone(),
+            reason: format!(
+                "it must run for {}, as update_config.monitor requests",
+                duration::format(watch.duration)
+            ),
         }));
-        turn.waiting.len() == before
+        tick.waiting.len() == before
     }
 }

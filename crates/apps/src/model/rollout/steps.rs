@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use corediscover_catalog::schedule::application::UnitName;
 use corediscover_scheduler::model::progress::{Progress, progress};
 
+use crate::model::local::DATA_DIRECTORY;
 use crate::model::plan::{Plan, ServicePlan, Wanted};
 use crate::model::record::{Condition, ServiceState};
 use crate::model::snapshot::Snapshot;
 use crate::model::target::{Service, Target};
-use crate::model::translate::DATA_DIRECTORY;
-use crate::model::unit::Description;
+use crate::model::unit::{Description, TOGETHER};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Step {
@@ -156,9 +156,9 @@ pub(super) fn is_in_the_way(part: &ServicePlan, target: &Target, snapshot: &Snap
             let mut pairs =
                 old.exposures.iter().flat_map(|own| new.exposures.iter().map(move |other| (own, other)));
             pairs.any(|(own, other)| (own.is_host() || other.is_host()) && own.collides_with(other))
-                || old.stores(instance).any(|(own, writes)| {
-                    writes && new.stores(instance).any(|(other, _)| own.overlaps(&other))
-                })
+                || old.written(instance).any(|own| new.stores(instance).any(|other| own.overlaps(&other)))
+                // Both may have the same fixed address.
+                || old.colocations.intersection(&new.colocations).any(|name| name != TOGETHER)
                 || (old.is_one_per_machine && new.is_one_per_machine)
                 || (old.rules.exclusive && new.rules.exclusive)
         })

@@ -3,7 +3,8 @@
 use serde_json::{Value, json};
 
 use super::{deployed, empty_cluster, plan, target, target_of};
-use crate::model::clashes::{MachineFacts, Surroundings, with_applications, with_surroundings};
+use crate::model::clashes::{Surroundings, with_applications, with_surroundings};
+use crate::model::machine_facts::MachineFacts;
 
 fn publishing(port: u16, mode: &str) -> Value {
     json!({"image": "web", "ports": [{"target": 80, "published": port.to_string(), "mode": mode}]})

@@ -1,4 +1,4 @@
-//! Version 1 of the stored formats. Clusters keep this data, so the fixtures must never change.
+//! The stored formats. Clusters keep this data, so the fixtures must never change.
 
 use corediscover_catalog::schedule::application::UnitName;
 use corediscover_catalog::schedule::validation::parse_unit;
@@ -32,7 +32,7 @@ fn a_container_file_of_format_1_opens_whole() {
     let file: ContainerFile = Format::new(container::FORMAT).decode(CONTAINER.as_bytes()).unwrap();
     let mut file = ContainerFile { format: 1, ..file };
     assert_eq!(json!(file), parse(CONTAINER));
-    let label = file.create["Labels"][LABEL].as_str().unwrap();
+    let label = &file.create.labels.as_ref().unwrap()[LABEL];
     assert_eq!(json!(serde_json::from_str::<Registration>(label).unwrap()), parse(label));
 
     file.resolve(&UnitName { application: "shop", service: "db", instance: "2" });
@@ -40,7 +40,7 @@ fn a_container_file_of_format_1_opens_whole() {
     assert_eq!(file.directories, [directory]);
     let binds =
         json!(["shop_data:/data:rw", "shop_db_0a1b2c3d_2:/cache:rw", format!("{directory}:/conf:ro,z")]);
-    assert_eq!(file.create["HostConfig"]["Binds"], binds);
+    assert_eq!(json!(file.host().binds), binds);
 }
 
 #[test]
@@ -58,4 +58,27 @@ fn a_unit_with_a_lasting_container_opens_whole() {
     assert!(description.is_lasting && description.may_finish && description.restarts_unhealthy);
     let supervision = Supervision { restart: "on-failure", restart_seconds: 2, stop_seconds: 10 };
     assert_eq!(description.render("shop", "db", &supervision), LASTING_UNIT);
+}
+
+#[test]
+fn a_container_file_of_format_2_opens_whole() {
+    let text = include_str!("../../../../../tests/fixtures/apps-3/container.json");
+    let file: ContainerFile = Format::new(container::FORMAT).decode(text.as_bytes()).unwrap();
+    assert_eq!(json!(ContainerFile { format: 2, ..file }), parse(text));
+}
+
+#[test]
+fn a_unit_with_synced_and_adopted_data_opens_whole() {
+    let text = include_str!("../../../../../tests/fixtures/apps-3/app.shop.web@1.service");
+    parse_unit("app.shop.web@1.service", text).unwrap();
+    let supervision = Supervision { restart: "on-failure", restart_seconds: 2, stop_seconds: 10 };
+    assert_eq!(Description::parse(text).render("shop", "web", &supervision), text);
+}
+
+#[test]
+fn a_record_with_users_and_commits_opens_whole() {
+    let (text, format) =
+        (include_str!("../../../../../tests/fixtures/apps-3/record.json"), Format::new(record::FORMAT));
+    let record: Record = format.decode(text.as_bytes()).unwrap();
+    assert_eq!(serde_json::from_slice::<Value>(&format.encode(&record).unwrap()).unwrap(), parse(text));
 }

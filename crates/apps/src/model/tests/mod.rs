@@ -1,15 +1,19 @@
 //! Tests of the decisions about applications, against a simulated scheduler table.
 
+mod adoption;
+mod changes;
 mod clashes;
 mod formats;
-mod homes;
+mod local;
+mod networks;
+mod pinning;
 mod record;
 mod rollout;
 mod translate;
 
 use std::path::Path;
 
-use corediscover_catalog::schedule::inventory::{APPLICATIONS, LASTING_CONTAINERS};
+use corediscover_catalog::schedule::inventory::{APPLICATIONS, CONTAINER_FORMAT_2, LASTING_CONTAINERS};
 use corediscover_catalog::schedule::messages::{Health, UnitState};
 use corediscover_catalog::schedule::overview::{CopyView, MachineView, UnitView};
 use corediscover_catalog::schedule::rows::{Phase, SignedUnit};
@@ -17,7 +21,7 @@ use serde_json::{Value, json};
 
 use super::Problem;
 use super::compose::Project;
-use super::homes::Findings;
+use super::pinning::{Findings, Survey};
 use super::plan::Plan;
 use super::record::Revision;
 use super::snapshot::Snapshot;
@@ -28,7 +32,7 @@ use super::translate::{Inputs, translate};
 fn target_of(application: &str, services: Value) -> Target {
     let volumes = json!({"data": {"name": format!("{application}_data")}});
     let model = json!({"name": application, "services": services, "volumes": volumes});
-    let project = Project::new(Path::new("/project"), model, Value::Null);
+    let project = Project::new(Path::new("/project"), model, &Value::Null).unwrap();
     let translation =
         translate(&project, &Inputs { domain: "consul".to_owned(), ..Inputs::default() }).unwrap();
     let services =
@@ -52,7 +56,7 @@ fn empty_cluster() -> Snapshot {
         let machine = MachineView { machine_id: node.to_owned(), ..MachineView::default() };
         snapshot.overview.machines.insert(node.to_owned(), machine);
         let inventory = snapshot.overview.inventories.entry(node.to_owned()).or_default();
-        inventory.abilities.extend([APPLICATIONS, LASTING_CONTAINERS].map(str::to_owned));
+        inventory.abilities.extend([APPLICATIONS, CONTAINER_FORMAT_2, LASTING_CONTAINERS].map(str::to_owned));
         snapshot.overview.pinnable.insert(node.to_owned());
     }
     snapshot
@@ -64,7 +68,7 @@ fn plan(target: &Target, snapshot: &Snapshot) -> Plan {
 
 fn placed(target: &Target, snapshot: &Snapshot, findings: &Findings) -> Result<Plan, Problem> {
     let mut plan = plan(target, snapshot);
-    plan.place(target, snapshot, findings).map(|()| plan)
+    plan.place(target, snapshot, &Survey { findings: findings.clone(), ..Survey::default() }).map(|()| plan)
 }
 
 fn running(node: &str, health: Health) -> UnitView {
@@ -82,7 +86,7 @@ fn deployed(target: &Target) -> Snapshot {
         let SignedUnit { name, .. } = &wanted.unit;
         overview.units.insert(name.clone(), view);
         files.insert(name.clone(), wanted.unit.clone());
-        if wanted.home.is_some() {
+        if wanted.node.is_some() {
             overview.pins.insert(name.clone(), serde_json::from_value(json!({"Node": "host-2"})).unwrap());
         }
     }

@@ -11,10 +11,14 @@ fn services(version: &str) -> BTreeMap<String, ServiceState> {
     [("web".to_owned(), ServiceState { version: version.to_owned(), ..ServiceState::default() })].into()
 }
 
+fn revision(action: &str, version: &str, time: i64) -> Revision {
+    Revision { action: action.to_owned(), services: services(version), time, ..Revision::default() }
+}
+
 fn record(outcomes: &[Outcome]) -> Record {
     let mut record = Record::default();
     for (at, outcome) in outcomes.iter().enumerate() {
-        record.store(Revision { outcome: *outcome, ..record.next("deploy", services(&format!("v{at}")), 0) });
+        record.store(Revision { outcome: *outcome, ..record.next(revision("deploy", &format!("v{at}"), 0)) });
     }
     record
 }
@@ -28,15 +32,15 @@ fn a_repeated_deployment_continues_its_revision_and_keeps_its_finished_jobs() {
     let mut record = record(&[Outcome::Succeeded, Outcome::Failed]);
     record.revisions[1].finished_jobs.insert("migrate".to_owned());
     record.revisions[1].reason = "web is unhealthy".to_owned();
-    let again = record.next("deploy", services("v1"), 9);
+    let again = record.next(revision("deploy", "v1", 9));
     assert_eq!((again.number, again.time, again.outcome, &*again.reason), (2, 9, Outcome::Unfinished, ""));
     assert!(again.finished_jobs.contains("migrate"));
 
     record.store(Revision { outcome: Outcome::Succeeded, ..again });
     assert_eq!(numbers(&record), [1, 2]);
-    assert_eq!(Some(&record.next("deploy", services("v1"), 10)), record.current());
+    assert_eq!(Some(&record.next(revision("deploy", "v1", 10))), record.current());
 
-    let changed = record.next("deploy", services("v0"), 11);
+    let changed = record.next(revision("deploy", "v0", 11));
     assert_eq!((changed.number, changed.finished_jobs.len()), (3, 0));
 }
 
@@ -68,7 +72,7 @@ fn a_repeated_rollback_finishes_the_interrupted_one() {
     let mut record = record(&[Outcome::Succeeded; 2]);
     assert_eq!(target(&record, None), Some(1));
 
-    let rollback = record.next("rollback 1", services("v0"), 0);
+    let rollback = record.next(revision("rollback 1", "v0", 0));
     record.store(rollback.clone());
     assert_eq!([None, Some(2), Some(3)].map(|number| target(&record, number)), [Some(1), Some(2), None]);
 

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{database, deployed, empty_cluster, plan, running, target};
 use crate::model::plan::Action;
-use crate::model::rollout::{Failure, Order, Rollout, Turn};
+use crate::model::rollout::{Failure, Order, Rollout, Tick};
 use crate::model::snapshot::Snapshot;
 use crate::model::target::Target;
 
@@ -16,23 +16,23 @@ use crate::model::target::Target;
 struct Run {
     /// Such as `start web`, `ready web` and `stop web`.
     events: Vec<String>,
-    /// The numbers of ready units and of all units, after each turn.
+    /// The numbers of ready units and of all units, after each tick.
     counts: Vec<(usize, usize)>,
     failure: Option<Failure>,
 }
 
-/// Each turn takes a second. A unit reaches the state `outcome` three turns after its launch.
+/// Each tick takes a second. A unit reaches the state `outcome` three turns after its launch.
 fn roll_out(target: &Target, snapshot: &Snapshot, outcome: Health) -> Run {
     let mut rollout = Rollout::new(&plan(target, snapshot), target, snapshot, Duration::from_mins(5));
     let (mut overview, mut run, mut starting) = (snapshot.overview.clone(), Run::default(), Vec::new());
     let event = |verb: &str, unit: &str| format!("{verb} {}", UnitName::parse(unit).unwrap().service);
     for second in 0..1000 {
-        let mut turn = Turn::default();
-        run.failure = rollout.advance(&overview, Duration::from_secs(second), &mut turn).err();
+        let mut tick = Tick::default();
+        run.failure = rollout.advance(&overview, Duration::from_secs(second), &mut tick).err();
         if run.failure.is_some() || rollout.is_done() {
             return run;
         }
-        for order in turn.orders {
+        for order in tick.orders {
             match order {
                 Order::Launch { unit, .. } => {
                     run.events.push(event("start", &unit));

@@ -2,59 +2,29 @@
 
 use std::path::Path;
 
-use corediscover_catalog::schedule::attachments::AttachedFile;
 use serde_json::{Value, json};
 
 use crate::model::compose::Project;
-use crate::model::translate::{Choice, Inputs, LocalPath, LocalTree, Translation, translate};
-use crate::model::unit::Description;
+use crate::model::translate::{Inputs, translate};
 use crate::model::{MOUNTS_MAX, container};
 
+fn document(services: Value) -> Value {
+    json!({"name": "shop", "services": services})
+}
+
 fn project(services: Value) -> Project {
-    Project::new(Path::new("/project"), json!({"name": "shop", "services": services}), Value::Null)
+    Project::new(Path::new("/project"), document(services), &Value::Null).unwrap()
 }
 
 fn binding(source: &str, read_only: bool) -> Value {
     json!({"image": "a", "volumes": [{"type": "bind", "source": source, "target": "/data", "read_only": read_only}]})
 }
 
-fn refusal(project: &Project, inputs: &Inputs) -> String {
-    translate(project, inputs).unwrap_err()[0].to_string()
-}
-
-/// The first source of a service's data, and whether the service is pinned.
-fn data(translation: &Translation, service: &str) -> (String, bool) {
-    let description = Description::parse(&translation.services[service].text);
-    (description.mounts[0].source.clone(), description.rules.pinned)
-}
-
-#[test]
-fn a_reader_above_or_below_a_data_directory_sees_the_data_on_the_machine() {
-    for (read, on_machine) in
-        [("data", "/var/lib/apps/shop/data"), ("data/db/log", "/var/lib/apps/shop/data/db/log")]
-    {
-        let path = format!("/project/{read}");
-        let project =
-            project(json!({"db": binding("/project/data/db", false), "backup": binding(&path, true)}));
-        let (mut inputs, wanted) = (Inputs::default(), (on_machine.to_owned(), true));
-        assert_eq!(data(&translate(&project, &inputs).unwrap(), "backup"), wanted);
-
-        let files = [("old".to_owned(), AttachedFile::default())].into();
-        inputs.paths.insert(path.into(), LocalPath::Directory(LocalTree { files, ..LocalTree::default() }));
-        assert!(refusal(&project, &inputs).contains("it overlaps ./data/db"));
-        inputs.choices.insert(format!("./{read}"), Choice::Data);
-        assert_eq!(data(&translate(&project, &inputs).unwrap(), "backup"), wanted);
-    }
-}
-
-#[test]
-fn data_in_the_home_directory_has_the_same_place_for_every_user_and_checkout() {
-    for (directory, source) in [("/home/ops/shop", "/home/ops/pg"), ("/builds/1/shop", "/root/pg")] {
-        let model = |source| json!({"name": "shop", "services": {"db": binding(source, false)}});
-        let project = Project::new(Path::new(directory), model(source), model("~/pg/"));
-        let translation = translate(&project, &Inputs::default()).unwrap();
-        assert_eq!(data(&translation, "db"), ("/var/lib/apps/shop/_home/pg".to_owned(), true));
-    }
+/// The first problem of the services, with its fix.
+fn refusal(services: Value) -> String {
+    let project = Project::new(Path::new("/project"), document(services), &Value::Null);
+    let problems = project.and_then(|project| translate(&project, &Inputs::default())).err().unwrap();
+    format!("{}; {}", problems[0], problems[0].fix)
 }
 
 #[test]
@@ -74,7 +44,7 @@ fn values_that_would_lose_data_or_open_a_port_are_refused() {
         (binding("/var/lib/docker/volumes/pg/_data", false), "services.a.volumes: "),
         (binding("/run/media/disk/db", false), "services.a.volumes: "),
     ] {
-        let message = refusal(&project(json!({"a": service})), &Inputs::default());
+        let message = refusal(json!({"a": service}));
         assert!(message.starts_with(wanted), "{message}");
     }
 }
@@ -82,7 +52,7 @@ fn values_that_would_lose_data_or_open_a_port_are_refused() {
 #[test]
 fn too_many_mounts_are_refused() {
     let service = json!({"image": "a", "volumes": vec![json!({"type": "tmpfs"}); MOUNTS_MAX + 1]});
-    assert!(refusal(&project(json!({"a": service})), &Inputs::default()).contains("limited to 1024 mounts"));
+    assert!(refusal(json!({"a": service})).contains("limited to 1024 mounts"));
 }
 
 #[test]
@@ -91,7 +61,11 @@ fn values_that_act_differently_than_in_compose_get_a_note() {
         (json!({"image": "a", "restart": "on-failure:3"}), "restart"),
         (json!({"image": "a", "depends_on": {"db": {"restart": true}}}), "depends_on.db.restart"),
         (json!({"image": "a", "ports": [{"target": 80, "published": "8000-8010", "mode": "host"}]}), "ports"),
-        (json!({"image": "a", "network_mode": "host"}), "network_mode"),
+        (json!({"image": "a", "network_mode": "host", "x-pinned": false}), "network_mode"),
+        (json!({"image": "a", "x-jobs": true}), "x-jobs"),
+        (json!({"image": "a", "x-pin": false}), "x-pin"),
+        (json!({"image": "a", "x-together": true}), "x-together"),
+        (json!({"image": "a", "deploy": {"x-routes": ["a.test"]}}), "deploy.x-routes"),
         (json!({"image": "a", "x-drian": "2m"}), "x-drian"),
         (json!({"image": "a", "x-allow": ["::1"]}), "x-allow"),
         (json!({"image": "a", "deploy": {"x-drain": "2m"}}), "deploy.x-drain"),
@@ -151,9 +125,8 @@ fn invalid_traffic_settings_are_refused() {
         ("x-drain", json!("2h"), "is not a duration"),
         ("x-proxy-protocol", json!([25]), "is not a port that the proxy opens"),
     ] {
-        let problems = translate(&project(json!({"web": {"image": "web", key: value}})), &Inputs::default())
-            .unwrap_err();
-        assert!(format!("{problems:?}").contains(reason), "{problems:?}");
+        let message = refusal(json!({"web": {"image": "web", key: value}}));
+        assert!(message.contains(reason), "{message}");
     }
 }
 
@@ -167,4 +140,18 @@ fn the_search_domains_also_apply_to_an_alias_with_dots() {
     let file = &translation.services["web"].attachments.files[container::FILE];
     let file: Value = serde_json::from_slice(&file.content.0).unwrap();
     assert_eq!(file["Create"]["HostConfig"]["DnsOptions"], json!(["ndots:3"]));
+}
+
+#[test]
+fn replicas_that_need_both_one_machine_and_several_are_refused() {
+    let mut service = binding("/srv/cache", false);
+    service["x-pinned"] = true.into();
+    service["deploy"] = json!({"replicas": 3, "placement": {"max_replicas_per_node": 1}});
+    assert!(refusal(json!({"a": service})).ends_with("set `deploy.mode: global`"));
+}
+
+#[test]
+fn a_value_of_the_wrong_type_is_reported_with_its_key_and_without_secrets() {
+    assert!(refusal(json!({"a": {"image": "a", "shm_size": "much"}})).starts_with("services.a.shm_size: "));
+    assert!(!refusal(json!({"a": {"image": "a", "environment": {"KEY": 4417}}})).contains("4417"));
 }

@@ -1,171 +1,170 @@
-//! The files that travel with a service: secrets, configs and small local bind mounts.
+//! The files that travel with a service: as attachments if they fit, and otherwise in bundles.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::collections::BTreeMap;
+use std::path::Path;
 
-use corediscover_catalog::schedule::attachments::{AttachedFile, Content, DIRECTORY, check_file_name};
-use serde_json::Value;
+use corediscover_catalog::schedule::attachments::{
+    AttachedFile, BYTES_MAX, Content, DIRECTORY, FILES_MAX, check_file_name,
+};
 
-use super::Builder;
+use super::mounts::KEY;
+use super::{Builder, UPGRADE};
 use crate::model::Problem;
-use crate::model::compose::{Project, integer, items, mode, texts};
+use crate::model::compose::{FileDefinition, FileGrant, Mode, Text};
+use crate::model::local::{EntryKind, LocalPath, ROOT, Tree};
 
-/// The content of a path on the workstation.
-#[derive(Debug, Clone)]
-pub enum LocalPath {
-    Missing,
-    File(AttachedFile),
-    Directory(LocalTree),
-    /// A regular file that exceeds the limit of attachments.
-    LargeFile {
-        mode: u32,
-    },
-    /// It cannot travel, for this reason.
-    Unusable(String),
-}
-
-/// The paths are relative to the directory.
-#[derive(Debug, Clone, Default)]
-pub struct LocalTree {
-    pub files: BTreeMap<String, AttachedFile>,
-    pub empty_directories: Vec<String>,
-}
-
-impl LocalPath {
-    /// Whether it has no content, except for the files that keep an empty directory in git.
-    pub(super) fn is_empty(&self) -> bool {
-        let is_placeholder =
-            |name: &String| [".gitkeep", ".gitignore", ".keep"].iter().any(|end| name.ends_with(end));
-        match self {
-            Self::Missing => true,
-            Self::File(file) => file.content.0.is_empty(),
-            Self::Directory(tree) => tree.files.keys().all(is_placeholder),
-            Self::LargeFile { .. } | Self::Unusable(_) => false,
-        }
-    }
-
-    /// The reason why it cannot travel.
-    pub(super) fn obstacle(&self) -> Option<&str> {
-        match self {
-            Self::LargeFile { .. } => Some("it exceeds the limit of 1 MiB"),
-            Self::Unusable(reason) => Some(reason),
-            _ => None,
-        }
-    }
-}
-
-/// The paths on the workstation that a translation needs.
-pub fn local_paths(project: &Project) -> BTreeSet<PathBuf> {
-    let mut paths: BTreeSet<PathBuf> = project.local_mounts().map(|(path, _)| path.to_owned()).collect();
-    for (_, service) in project.services() {
-        for kind in ["secrets", "configs"] {
-            let sources = items(&service[kind]).filter_map(|entry| entry["source"].as_str());
-            paths.extend(
-                sources.filter_map(|source| project.model[kind][source]["file"].as_str()).map(PathBuf::from),
-            );
-        }
-        for option in texts(&service["security_opt"]) {
-            if let Some(("seccomp", path)) = option.split_once(['=', ':']) {
-                paths.insert(project.directory.join(path));
-            }
-        }
-    }
-    paths
-}
+/// The room among the attachments that bind mounts leave for the container's settings.
+const RESERVED_BYTES: usize = 128 << 10;
+const RESERVED_FILES: usize = 8;
 
 impl<'a> Builder<'a> {
-    pub(super) fn local(&self, path: &Path) -> &'a LocalPath {
-        self.inputs.paths.get(path).unwrap_or(&LocalPath::Missing)
-    }
-
-    pub(super) fn local_file(&self, key: &str, path: &Path) -> Result<&'a AttachedFile, Problem> {
+    /// The content of a secret, a config or a profile.
+    pub(super) fn local_file(&self, key: &str, path: &Path) -> Result<&'a Content, Problem> {
         let shown = self.project.relative(path);
-        match self.local(path) {
-            LocalPath::File(file) => Ok(file),
-            LocalPath::Missing => Err(self.problem(
-                key,
-                format!("{shown} does not exist"),
-                "create the file, or correct its path",
-            )),
-            LocalPath::Directory(_) => {
-                Err(self.problem(key, format!("{shown} is a directory"), "name a file"))
+        let root = self.inputs.local.files.get(path).and_then(Tree::root);
+        Err(match root.map(|root| &root.kind) {
+            Some(EntryKind::File { content, .. }) => return Ok(content),
+            None => {
+                self.problem(key, format!("{shown} does not exist"), "create the file, or correct its path")
             }
-            other => Err(self.problem(
-                key,
-                format!("{shown} cannot be sent: {}", other.obstacle().unwrap_or_default()),
-                "use a small, readable file",
-            )),
-        }
+            Some(EntryKind::Unusable(reason)) => {
+                self.problem(key, format!("{shown} cannot be sent: {reason}"), "use a small, readable file")
+            }
+            Some(_) => self.problem(key, format!("{shown} is a directory"), "name a file"),
+        })
     }
 
-    /// Attaches a file or a directory, and returns its path on the machine.
-    pub(super) fn attach(&mut self, key: &str, content: &LocalPath) -> Result<String, Problem> {
-        let name = format!("files/{}", self.attachments.files.len() + self.container.directories.len());
+    fn next_attachment(&self) -> String {
+        format!("files/{}", self.attachments.files.len() + self.container.directories.len())
+    }
+
+    /// Sends the files of a bind mount, and returns their path on the machine.
+    pub(super) fn send(&mut self, local: &'a LocalPath) -> Result<String, Problem> {
+        // The project is refused anyway, and its files have not been read.
+        if !self.inputs.local.problems.is_empty() {
+            return Ok(String::new());
+        }
+        let (tree, shown, name) = (&local.files, &local.shown, self.next_attachment());
+        let can_bundle = self.inputs.release.has_format_2();
+        let Some(obstacle) = self.obstacle_to_attaching(&name, tree, can_bundle) else {
+            return Ok(self.attach(&name, tree));
+        };
+        if !can_bundle {
+            return Err(self.problem(
+                KEY,
+                format!("{shown} cannot be sent to all machines: {obstacle}"),
+                UPGRADE,
+            ));
+        }
+        let bundle = local.bundle().map_err(|reason| {
+            self.problem(
+                KEY,
+                format!("{shown} cannot be sent: {reason}"),
+                "copy it into the image with `build:`",
+            )
+        })?;
+        (self.description.has_bundles, self.needs_new_release) = (true, true);
+        self.bundles.push(bundle.clone());
+        Ok(bundle.path(&self.project.name))
+    }
+
+    fn obstacle_to_attaching(&self, name: &str, tree: &Tree, can_bundle: bool) -> Option<String> {
+        let (bytes_max, files_max) = match can_bundle {
+            true => (BYTES_MAX - RESERVED_BYTES, FILES_MAX - RESERVED_FILES),
+            false => (BYTES_MAX, FILES_MAX),
+        };
+        let files = || tree.entries.iter().filter(|(_, entry)| !entry.is_directory());
+        let names: usize = tree.entries.keys().map(|relative| name.len() + relative.len()).sum();
+        if ((self.attachments.bytes() + names) as u64).saturating_add(tree.bytes()) > bytes_max as u64
+            || self.attachments.files.len() + files().count() > files_max
+        {
+            return Some(format!("a service is limited to {FILES_MAX} files and 1 MiB"));
+        }
+        files().find_map(|(relative, entry)| match entry.kind {
+            EntryKind::Link { .. } => Some(format!("the link {relative} leads outside it")),
+            _ => check_file_name(&joined(name, relative)).err(),
+        })
+    }
+
+    fn attach(&mut self, name: &str, tree: &Tree) -> String {
         let path = format!("{DIRECTORY}/%n/{name}");
-        match content {
-            LocalPath::File(file) => drop(self.attachments.files.insert(name, file.clone())),
-            LocalPath::Directory(LocalTree { files, empty_directories }) => {
-                for (relative, file) in files {
-                    let name = format!("{name}/{relative}");
-                    check_file_name(&name).map_err(|reason| self.problem(key, reason, "rename the file"))?;
-                    self.attachments.files.insert(name, file.clone());
-                }
-                self.container.directories.push(path.clone());
-                self.container
-                    .directories
-                    .extend(empty_directories.iter().map(|relative| format!("{path}/{relative}")));
-            }
-            LocalPath::Missing | LocalPath::LargeFile { .. } | LocalPath::Unusable(_) => {
-                self.container.directories.push(path.clone());
+        if !tree.is_file() {
+            self.container.directories.push(path.clone());
+        }
+        for (relative, entry) in &tree.entries {
+            let below = format!("{relative}/");
+            let has_children =
+                tree.entries.range(below.clone()..).next().is_some_and(|(next, _)| next.starts_with(&below));
+            if let Some(file) = entry.attached_file() {
+                self.attachments.files.insert(joined(name, relative), file);
+            } else if relative != ROOT && !has_children {
+                self.container.directories.push(joined(&path, relative));
             }
         }
-        Ok(path)
+        path
     }
 
     pub(super) fn add_secrets(&mut self) -> Result<(), Problem> {
-        for (kind, directory) in [("secrets", "/run/secrets"), ("configs", "/")] {
-            for entry in items(&self.service[kind]) {
-                let source = entry["source"].as_str().unwrap_or_default();
-                let Some(content) = self.content_of(kind, source)? else { continue };
-                let id = |key: &str| match &entry[key] {
-                    Value::Null => Ok(0),
-                    value => integer(value).and_then(|id| u32::try_from(id).ok()).ok_or_else(|| {
-                        self.problem(
-                            kind,
-                            format!("the {key} of {source} is not a number"),
-                            "use the numeric id",
-                        )
-                    }),
-                };
-                let mode = mode(&entry["mode"]).unwrap_or(0o444) & 0o777;
-                let file = AttachedFile { content, mode, owner: id("uid")?, group: id("gid")? };
-                let path = self.attach(kind, &LocalPath::File(file))?;
-                let target = Path::new(directory).join(entry["target"].as_str().unwrap_or(source));
-                // The label lets the container read the file under SELinux, and has no effect elsewhere.
-                self.bind(kind, &path, &target.to_string_lossy(), &["ro", "z"])?;
-            }
+        let (service, project) = (self.service, self.project);
+        self.add_grants("secrets", "/run/secrets", &service.secrets, &project.secrets)?;
+        self.add_grants("configs", "/", &service.configs, &project.configs)
+    }
+
+    fn add_grants(
+        &mut self,
+        key: &str,
+        directory: &str,
+        grants: &[FileGrant],
+        definitions: &BTreeMap<String, FileDefinition>,
+    ) -> Result<(), Problem> {
+        for FileGrant { source, target, uid, gid, mode } in grants {
+            // The table of keys refuses an external one.
+            let Some(definition) = definitions.get(source).filter(|definition| !definition.external.0) else {
+                continue;
+            };
+            let id = |field: &str, id: &Option<Text>| {
+                id.as_ref().map_or(Ok(0), |id| id.0.parse()).map_err(|_| {
+                    self.problem(
+                        key,
+                        format!("the {field} of {source} is not a number"),
+                        "use the numeric id",
+                    )
+                })
+            };
+            let file = AttachedFile {
+                content: self.content_of(key, source, definition)?,
+                mode: mode.map_or(0o444, |Mode(mode)| mode & 0o777),
+                owner: id("uid", uid)?,
+                group: id("gid", gid)?,
+            };
+            let (name, target) =
+                (self.next_attachment(), Path::new(directory).join(target.as_ref().unwrap_or(source)));
+            // The label lets the container read the file under SELinux, and has no effect elsewhere.
+            self.bind(key, &format!("{DIRECTORY}/%n/{name}"), &target.to_string_lossy(), &["ro", "z"])?;
+            self.attachments.files.insert(name, file);
         }
         Ok(())
     }
 
-    /// Returns `None` for a definition that the table of keys refuses.
-    fn content_of(&self, kind: &str, source: &str) -> Result<Option<Content>, Problem> {
-        let definition = &self.project.model[kind][source];
-        if let Some(path) = definition["file"].as_str() {
-            return Ok(Some(self.local_file(kind, Path::new(path))?.content.clone()));
+    fn content_of(&self, key: &str, source: &str, definition: &FileDefinition) -> Result<Content, Problem> {
+        if let Some(path) = &definition.file {
+            return self.local_file(key, path).cloned();
         }
-        let text = match definition["environment"].as_str() {
-            Some(variable) => self.inputs.variables.get(variable).map(String::as_str).ok_or_else(|| {
+        let text = match &definition.environment {
+            Some(variable) => self.inputs.variables.get(variable).ok_or_else(|| {
                 let reason = format!("the variable {variable} is not set");
                 Problem::new(
-                    format!("{kind}.{source}.environment"),
+                    format!("{key}.{source}.environment"),
                     reason,
                     "set it in your shell, or in .env",
                 )
             })?,
-            None if definition["external"] == true => return Ok(None),
-            None => definition["content"].as_str().unwrap_or_default(),
+            None => &definition.content,
         };
-        Ok(Some(Content(text.to_owned().into())))
+        Ok(Content(text.clone().into()))
     }
+}
+
+fn joined(parent: &str, relative: &str) -> String {
+    if relative == ROOT { parent.to_owned() } else { format!("{parent}/{relative}") }
 }

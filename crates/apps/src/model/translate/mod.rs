@@ -1,5 +1,6 @@
 //! Translates a Compose project into one unit file and its attachments for each service.
 
+mod builder;
 mod files;
 mod local;
 mod mounts;
@@ -8,41 +9,49 @@ mod placement;
 mod ports;
 mod resolver;
 mod routes;
+mod scopes;
 mod settings;
 mod supervision;
+mod together;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 
 use corediscover_catalog::schedule::application::UnitName;
-use corediscover_catalog::schedule::attachments::{AttachedFile, Attachments, BYTES_MAX, Content, FILES_MAX};
-use corediscover_catalog::schedule::validation::parse_unit;
-use corediscover_registration::application::{LABEL, Registration};
+use corediscover_catalog::schedule::attachments::Attachments;
 use corediscover_scheduler::model::unit_data::Store;
-use serde_json::Value;
 
-pub use self::files::{LocalPath, LocalTree, local_paths};
-pub use self::local::{DATA_DIRECTORY, sent_directory};
-use super::compose::{Project, entries, is_unset, items};
-use super::container::{self, ContainerFile, VolumeSettings};
+use self::builder::Builder;
+use self::scopes::Scopes;
+use self::together::Together;
+use super::changes::Contents;
+use super::compose::Project;
+use super::container::VolumeSettings;
 use super::data::{ChangedFile, FirstContent};
-use super::image::{self, Image};
+use super::image::Image;
+use super::local::{Bundle, LocalPaths};
 use super::record::Condition;
 use super::unit::Description;
 use super::{MOUNTS_MAX, Problem, REPLICAS_MAX, SERVICES_MAX, keys};
 
-/// A DNS label has 63 bytes, and the name of a second port adds up to six.
-const CATALOG_NAME_BYTES_MAX: usize = 57;
+pub const UPGRADE: &str = "upgrade the machines with `corediscover fleet up --apps --binary FILE HOST...`";
+/// The name is a part of each unit's name, which systemd limits to 255 bytes.
+const APPLICATION_BYTES_MAX: usize = 90;
 
-/// The operator's decision about a local path that a service may write.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Choice {
-    /// It is data on the service's machine, and starts empty.
-    Data,
-    /// It is data, which starts with the content on the workstation.
-    Upload,
-    /// Its content travels with the service.
-    Files,
+/// The oldest release among the machines.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Release {
+    /// Release 0.4, which creates a container at each start.
+    WithoutLastingContainers,
+    /// It cannot read a container's file in format 2.
+    WithoutFormat2,
+    #[default]
+    Current,
+}
+
+impl Release {
+    pub fn has_format_2(self) -> bool {
+        self == Self::Current
+    }
 }
 
 /// Everything besides the project that a translation depends on.
@@ -50,34 +59,36 @@ pub enum Choice {
 pub struct Inputs {
     /// The cluster's DNS domain.
     pub domain: String,
-    /// The content of [`local_paths`].
-    pub paths: BTreeMap<PathBuf, LocalPath>,
+    pub release: Release,
+    pub local: LocalPaths,
     /// The variables that secrets and configs name.
     pub variables: BTreeMap<String, String>,
-    /// By the path that [`Project::relative`] returns.
-    pub choices: BTreeMap<String, Choice>,
-    /// The application's versions and anchors. The first decision about a path in this list stays in effect.
+    /// The application's versions and anchors. The first decision in this list stays in effect.
     pub earlier: Vec<Description>,
     /// By service. A service without an entry gets [`Image::unresolved`].
     pub images: BTreeMap<String, Image>,
     /// The sent files that running containers have changed.
     pub changed_files: Vec<ChangedFile>,
-    /// Whether the units must also run on machines with release 0.4.
-    pub is_for_release_0_4: bool,
+    /// The results of the methods of [`super::adoption::Adoption`] with these names.
+    pub adopted_volumes: BTreeMap<String, String>,
+    pub adopted_networks: BTreeSet<String>,
+    pub adopted_host_names: BTreeMap<String, String>,
 }
 
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Translated {
     /// The unit file, before it is sealed.
     pub text: String,
     pub attachments: Attachments,
+    pub contents: Contents,
+    pub bundles: Vec<Bundle>,
     pub replicas: u32,
     pub parallelism: u32,
     pub monitor_seconds: u64,
     pub depends_on: BTreeMap<String, Condition>,
 }
 
-#[derive(Debug, Clone, Default)]
+#[derive(Clone, Default)]
 pub struct Translation {
     pub services: BTreeMap<String, Translated>,
     /// The differences from Compose that the operator should know.
@@ -88,51 +99,65 @@ pub struct Translation {
     pub first_contents: BTreeMap<Store, FirstContent>,
 }
 
-/// The name of a service's image, which Compose derives from the project if the service is only built.
-pub fn image_source(project: &Project, service: &str) -> String {
-    let named = project.model["services"][service]["image"].as_str();
-    named.map_or_else(|| format!("{}-{service}", project.name()), str::to_owned)
-}
-
 /// Returns all problems at once, so that the operator need not find them one by one.
 pub fn translate(project: &Project, inputs: &Inputs) -> Result<Translation, Vec<Problem>> {
-    check_size(project).and_then(|()| check_names(project)).map_err(|problem| vec![problem])?;
-    let mut problems = Vec::new();
-    let mut notes = keys::check(project, &mut problems);
-    let mut builders = Vec::new();
-    for (name, service) in project.services() {
-        let mut builder = Builder::new(project, inputs, name, service);
-        let steps = [Builder::add_settings, Builder::add_networks, Builder::add_ports, Builder::add_mounts];
-        for step in steps.into_iter().chain([Builder::add_secrets as fn(&mut _) -> _]) {
-            problems.extend(step(&mut builder).err());
+    check_project(project).map_err(|problem| vec![problem])?;
+    let together = Together::of(project, &inputs.earlier);
+    let mut adopted_networks = inputs.adopted_networks.clone();
+    adopted_networks.extend(inputs.earlier.iter().flat_map(|version| version.adopted_networks.clone()));
+    let scopes = Scopes::of(project, &adopted_networks, together.is_on);
+    let mut problems = [&inputs.local.problems[..], &scopes.problems].concat();
+    let mut translation = Translation::default();
+    translation.notes.extend(together.note);
+    translation.notes.extend(scopes.notes.clone());
+    translation
+        .notes
+        .extend(keys::check(project, &mut problems).into_iter().filter(|note| !scopes.is_applied(note)));
+    let mut builders: Vec<Builder<'_>> =
+        project.services.keys().map(|name| Builder::new(project, inputs, &scopes, name)).collect();
+    for builder in &mut builders {
+        let names = builder.service.networks.keys().map(|key| project.network_name(key));
+        builder.description.adopted_networks = names.filter(|name| adopted_networks.contains(name)).collect();
+        for step in [Builder::add_settings, Builder::add_networks, Builder::add_ports, Builder::add_secrets] {
+            problems.extend(step(builder).err());
         }
-        builders.push(builder);
+        problems.extend(builder.add_mounts());
     }
-    problems.extend(placement::place(&mut builders).err());
-    let (mut services, mut volumes, mut first_contents) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-    for mut builder in builders {
-        first_contents.append(&mut builder.first_contents);
-        for request in &builder.container.volumes {
-            volumes.insert(
-                request["Name"].as_str().unwrap_or_default().to_owned(),
-                VolumeSettings::of_request(request),
-            );
-        }
-        let name = builder.name.to_owned();
-        match builder.finish(&mut notes) {
-            Ok(translated) => drop(services.insert(name, translated)),
-            Err(problem) => problems.push(problem),
-        }
+    problems.extend(placement::place(&mut builders, together.is_on).err());
+    let path_notes: BTreeSet<&String> = builders.iter().flat_map(|builder| &builder.path_notes).collect();
+    translation.notes.extend(path_notes.into_iter().filter(|_| problems.is_empty()).cloned());
+    let mut service_notes = ServiceNotes::default();
+    for builder in builders {
+        problems.extend(builder.finish(&mut translation, &mut service_notes).err());
     }
-    if services.values().map(|service| u64::from(service.replicas)).sum::<u64>() > REPLICAS_MAX.into() {
+    translation.notes.extend(service_notes.lines());
+    if translation.services.values().map(|service| u64::from(service.replicas)).sum::<u64>()
+        > REPLICAS_MAX.into()
+    {
         let reason = format!("an application is limited to {REPLICAS_MAX} replicas");
         problems.push(Problem::new("services", reason, "lower `deploy.replicas`, or split the application"));
     }
     problems.dedup();
-    if problems.is_empty() {
-        Ok(Translation { services, notes, volumes, first_contents })
-    } else {
-        Err(problems)
+    if problems.is_empty() { Ok(translation) } else { Err(problems) }
+}
+
+/// A remark about one key of a service.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Note {
+    key: String,
+    text: String,
+}
+
+/// The services to which each note applies. A large application would otherwise repeat one note dozens of times.
+#[derive(Default)]
+struct ServiceNotes<'a>(BTreeMap<Note, BTreeSet<&'a str>>);
+
+impl ServiceNotes<'_> {
+    fn lines(self) -> impl Iterator<Item = String> {
+        self.0.into_iter().map(|(Note { key, text }, services)| match Vec::from_iter(services)[..] {
+            [service] => format!("services.{service}.{key}: {text}"),
+            ref services => format!("services.{{{}}}.{key}: {text}", services.join(",")),
+        })
     }
 }
 
@@ -141,7 +166,7 @@ pub fn check_application(name: &str) -> Result<(), Problem> {
     let is_alphanumeric = |one: char| one.is_ascii_lowercase() || one.is_ascii_digit();
     if name.starts_with(is_alphanumeric)
         && name.chars().all(|one| is_alphanumeric(one) || "-_".contains(one))
-        && name.len() < CATALOG_NAME_BYTES_MAX
+        && name.len() <= APPLICATION_BYTES_MAX
     {
         return Ok(());
     }
@@ -149,13 +174,18 @@ pub fn check_application(name: &str) -> Result<(), Problem> {
     Err(Problem::new("name", reason, "use -p with a short name of lower-case letters, digits, `-` and `_`"))
 }
 
+/// Checks the size and the names, which is worth doing before any file is read.
+pub fn check_project(project: &Project) -> Result<(), Problem> {
+    check_size(project).and_then(|()| check_names(project))
+}
+
 fn check_size(project: &Project) -> Result<(), Problem> {
-    let services = project.services().count();
+    let services = project.services.len();
     if services == 0 {
         let fix = "select services with --profile, or remove the application with `corediscover app rm`";
         return Err(Problem::new("services", "the project has no services", fix));
     }
-    let mounts = project.services().flat_map(|(_, service)| items(&service["volumes"])).count();
+    let mounts = project.services.values().map(|service| service.volumes.len()).sum();
     for (count, limit, what) in [(services, SERVICES_MAX, "services"), (mounts, MOUNTS_MAX, "mounts")] {
         if count > limit {
             let fix = "split it into applications that share an external network";
@@ -170,15 +200,13 @@ fn check_size(project: &Project) -> Result<(), Problem> {
 }
 
 fn check_names(project: &Project) -> Result<(), Problem> {
-    let application = project.name();
+    let application = &project.name;
     check_application(application)?;
     let mut names = BTreeSet::new();
-    for (service, _) in project.services() {
+    for service in project.services.keys() {
         let name = UnitName { application, service, instance: "" }.catalog_name();
         let reason = if !networks::is_dns_name(service) {
             "its name cannot be a DNS name".to_owned()
-        } else if name.len() > CATALOG_NAME_BYTES_MAX {
-            format!("its name in the catalog, {name}, is longer than {CATALOG_NAME_BYTES_MAX} characters")
         } else if !names.insert(name.clone()) {
             format!("another service also has the name {name} in the catalog")
         } else {
@@ -191,134 +219,4 @@ fn check_names(project: &Project) -> Result<(), Problem> {
         ));
     }
     Ok(())
-}
-
-/// The translation of one service. The other files of this module add to it.
-struct Builder<'a> {
-    project: &'a Project,
-    inputs: &'a Inputs,
-    name: &'a str,
-    service: &'a Value,
-    description: Description,
-    container: ContainerFile,
-    registration: Registration,
-    attachments: Attachments,
-    /// Whether the service writes to storage that all machines can mount.
-    writes_shared_storage: bool,
-    first_contents: BTreeMap<Store, FirstContent>,
-    notes: Vec<String>,
-}
-
-impl<'a> Builder<'a> {
-    fn new(project: &'a Project, inputs: &'a Inputs, name: &'a str, service: &'a Value) -> Self {
-        let image = inputs
-            .images
-            .get(name)
-            .cloned()
-            .unwrap_or_else(|| Image::unresolved(&image_source(project, name)));
-        let is_awaited = project
-            .services()
-            .any(|(_, other)| other["depends_on"][name]["condition"] == "service_completed_successfully");
-        let is_job = is_awaited || service["x-job"] == true || service["deploy"]["mode"] == "replicated-job";
-        Self {
-            project,
-            inputs,
-            name,
-            service,
-            container: ContainerFile {
-                format: container::FORMAT,
-                may_pull: !image.is_pushed(),
-                ..Default::default()
-            },
-            description: Description {
-                image,
-                is_job,
-                is_lasting: !inputs.is_for_release_0_4,
-                ..Description::default()
-            },
-            registration: Registration {
-                application: project.name().to_owned(),
-                service: name.to_owned(),
-                ..Registration::default()
-            },
-            attachments: Attachments::default(),
-            writes_shared_storage: false,
-            first_contents: BTreeMap::new(),
-            notes: Vec::new(),
-        }
-    }
-
-    fn problem(&self, key: &str, reason: impl std::fmt::Display, fix: impl std::fmt::Display) -> Problem {
-        Problem::in_service(self.name, key, reason, fix)
-    }
-
-    fn note(&mut self, key: &str, text: impl std::fmt::Display) {
-        self.notes.push(format!("services.{}.{key}: {text}", self.name));
-    }
-
-    fn host_config(&mut self, key: &str) -> &mut Value {
-        &mut self.container.create["HostConfig"][key]
-    }
-
-    /// Appends to a list in the container's `HostConfig`.
-    fn push(&mut self, key: &str, item: impl Into<Value>) {
-        match self.host_config(key) {
-            Value::Array(items) => items.push(item.into()),
-            other => *other = Value::Array(vec![item.into()]),
-        }
-    }
-
-    fn finish(mut self, notes: &mut Vec<String>) -> Result<Translated, Problem> {
-        if !image::is_valid(&self.description.image.source) {
-            return Err(self.problem(
-                "image",
-                format!("{:?} is not a valid image name", self.description.image.source),
-                "write [REGISTRY/]NAME[:TAG], with the name in lower case",
-            ));
-        }
-        self.keep_host_name();
-        let supervision = self.supervise()?;
-        notes.append(&mut self.notes);
-        let label = serde_json::json!(self.registration).to_string();
-        self.container.create["Labels"][LABEL] = label.into();
-        self.container.create["Image"] = self.description.image.reference.clone().into();
-        let content = Content(serde_json::json!(self.container).to_string().into());
-        let file = AttachedFile { content, mode: 0o400, ..AttachedFile::default() };
-        self.attachments.files.insert(container::FILE.to_owned(), file);
-        // The margin is for the salt and a registry login.
-        if self.attachments.files.len() > FILES_MAX || self.attachments.bytes() > BYTES_MAX - (16 << 10) {
-            return Err(self.problem(
-                "volumes",
-                format!(
-                    "the environment and the files of a service are limited to {FILES_MAX} files and 1 MiB"
-                ),
-                "copy the larger files into the image with `build:`",
-            ));
-        }
-        let text = self.description.render(self.project.name(), self.name, &supervision);
-        let unit = UnitName { application: self.project.name(), service: self.name, instance: "1" }.unit();
-        parse_unit(&unit, &text).map_err(|error| {
-            Problem::new(
-                format!("services.{}", self.name),
-                error.reason,
-                "use fewer ports, volumes or constraints",
-            )
-        })?;
-        let condition = |dependency: &Value| match dependency["condition"].as_str() {
-            Some("service_healthy" | "service_completed_successfully") => Condition::Ready,
-            _ => Condition::Started,
-        };
-        // An optional dependency may belong to a profile that is not selected.
-        let depends_on = entries(&self.service["depends_on"])
-            .filter(|(name, _)| !is_unset(&self.project.model["services"][*name]))
-            .map(|(name, dependency)| (name.to_owned(), condition(dependency)));
-        Ok(Translated {
-            text,
-            replicas: self.replicas(),
-            parallelism: self.parallelism(),
-            monitor_seconds: self.monitor_seconds(),
-            depends_on: depends_on.collect(),
-            attachments: self.attachments,
-        })
-    }
 }

@@ -2,52 +2,79 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::ops::RangeInclusive;
 
 use corediscover_catalog::network::OUTSIDE_CLIENT;
 use corediscover_registration::application::{Endpoint, KEEP_CLIENT, REPLACE_FORWARDED};
-use serde_json::{Value, json};
 
 use super::Builder;
 use crate::model::Problem;
-use crate::model::compose::{items, text, texts};
+use crate::model::compose::{Port, Text};
+use crate::model::container::PortBinding;
 use crate::model::exposure::Exposure;
 
 /// Each port of the proxy is a service in the catalog, and a listener on every machine.
 const PROXIED_MAX: usize = 32;
 pub(super) const HTTP_PORT: u16 = 80;
+const HTTPS_PORT: u16 = 443;
+
+/// The tag with which a service requests a route or a port from the proxy.
+pub(super) struct ProxyTag {
+    pub exposure: Exposure,
+    pub text: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct ContainerPort<'a> {
+    number: u16,
+    protocol: &'a str,
+}
 
 /// Parses `80` or `80-90`.
-fn range(text: &str) -> Option<(u16, u16)> {
+fn range(text: &str) -> Option<RangeInclusive<u16>> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
-    Some((first.parse().ok()?, last.parse().ok()?))
+    Some(first.parse().ok()?..=last.parse().ok()?)
 }
 
 impl Builder<'_> {
     pub(super) fn add_ports(&mut self) -> Result<(), Problem> {
         let mut exposed = BTreeSet::new();
-        for entry in texts(&self.service["expose"]) {
-            let (ports, protocol) = entry.split_once('/').unwrap_or((&entry, "tcp"));
-            let (first, last) = range(ports).ok_or_else(|| {
+        for Text(entry) in &self.service.expose {
+            let (ports, protocol) = entry.split_once('/').unwrap_or((entry, "tcp"));
+            let numbers = range(ports).ok_or_else(|| {
                 self.problem("expose", format!("`{entry}` is not a port"), "write PORT[/PROTOCOL]")
             })?;
-            exposed.extend((first..=last).map(|port| (port, protocol.to_owned())));
+            exposed.extend(numbers.map(|number| ContainerPort { number, protocol }));
         }
-        for port in items(&self.service["ports"]) {
-            let target = self.port_field(port, "target", |text| text.parse().ok())?.unwrap_or_default();
-            let protocol = self.port_field(port, "protocol", |text| {
+        let candidates = self.service.ports.iter().filter(|port| self.may_use_proxy(port));
+        let fits_proxy = candidates.count() + self.service.extensions.routes.len() <= PROXIED_MAX;
+        if !fits_proxy {
+            self.note(
+                "ports",
+                format!("it has more than {PROXIED_MAX}, so they open only on the replica's machine"),
+            );
+        }
+        for port in &self.service.ports {
+            let number =
+                self.port_field("target", &port.target.0, |text| text.parse().ok())?.unwrap_or_default();
+            let protocol = self.port_field("protocol", &port.protocol, |text| {
                 ["tcp", "udp", "sctp"].into_iter().find(|known| known.eq_ignore_ascii_case(text))
             })?;
-            let protocol = protocol.unwrap_or("tcp");
-            exposed.insert((target, protocol.to_owned()));
-            self.publish(port, target, protocol)?;
+            let target = ContainerPort { number, protocol: protocol.unwrap_or("tcp") };
+            self.publish(port, target, fits_proxy)?;
+            exposed.insert(target);
         }
         let tcp: Vec<u16> =
-            exposed.iter().filter(|(_, protocol)| protocol == "tcp").map(|(port, _)| *port).collect();
+            exposed.iter().filter(|port| port.protocol == "tcp").map(|port| port.number).collect();
         let mut tags = self.port_tags()?;
         tags.extend(self.add_routes(&tcp)?);
         if !exposed.is_empty() {
-            let ports = exposed.iter().map(|(port, protocol)| (format!("{port}/{protocol}"), json!({})));
-            self.container.create["ExposedPorts"] = Value::Object(ports.collect());
+            let ports =
+                exposed.iter().map(|ContainerPort { number, protocol }| format!("{number}/{protocol}"));
+            self.container.create.exposed_ports = Some(ports.collect());
+        }
+        if !tags.is_empty() {
+            self.join_ingress_network();
         }
         self.description.exposures.dedup();
         self.register(tcp.first().copied().unwrap_or_default(), tags)
@@ -56,66 +83,75 @@ impl Builder<'_> {
     /// Compose does not validate the long syntax, and a default in place of an invalid address would make the port public.
     fn port_field<T>(
         &self,
-        port: &Value,
         key: &str,
+        written: &str,
         parse: impl FnOnce(&str) -> Option<T>,
     ) -> Result<Option<T>, Problem> {
-        let Some(written) = text(&port[key]).filter(|text| !text.is_empty()) else { return Ok(None) };
-        parse(&written).map(Some).ok_or_else(|| {
+        if written.is_empty() {
+            return Ok(None);
+        }
+        parse(written).map(Some).ok_or_else(|| {
             let fix = "write it as in {host_ip: 127.0.0.1, published: 8080, target: 80, protocol: tcp}";
             self.problem(&format!("ports.{key}"), format!("{written:?} is not valid"), fix)
         })
     }
 
-    fn publish(&mut self, port: &Value, target: u16, protocol: &str) -> Result<(), Problem> {
-        let mode = self.service["network_mode"].as_str().unwrap_or_default();
-        if ["host", "none"].contains(&mode) {
-            self.note(
-                "ports",
-                format!("as in Compose, port {target} is not published with `network_mode: {mode}`"),
-            );
+    fn may_use_proxy(&self, port: &Port) -> bool {
+        (port.protocol.is_empty() || port.protocol.eq_ignore_ascii_case("tcp"))
+            && range(&port.published.0).is_some_and(|numbers| *numbers.start() > 0)
+            && port.host_ip.parse::<IpAddr>().ok().is_none_or(|address| address.is_unspecified())
+            && port.mode != "host"
+            && self.service.network_mode.is_empty()
+    }
+
+    fn publish(&mut self, port: &Port, target: ContainerPort<'_>, fits_proxy: bool) -> Result<(), Problem> {
+        let (ContainerPort { number: target, protocol }, mode) = (target, self.service.network_mode.as_str());
+        if ["host", "none"].contains(&mode) || self.is_internal() {
+            let cause = if mode.is_empty() {
+                "only internal networks".to_owned()
+            } else {
+                format!("`network_mode: {mode}`")
+            };
+            self.note("ports", format!("as in Compose, port {target} is not published with {cause}"));
             return Ok(());
         }
-        let (published, last) = self.port_field(port, "published", range)?.unwrap_or_default();
+        let numbers = self.port_field("published", &port.published.0, range)?.unwrap_or(0..=0);
+        let (published, last) = numbers.into_inner();
         if last != published {
             self.note("ports", format!("of the range {published}-{last}, only the first port is used"));
         }
-        let address = self.port_field(port, "host_ip", |text| text.parse::<IpAddr>().ok())?;
+        let address = self.port_field("host_ip", &port.host_ip, |text| text.parse::<IpAddr>().ok())?;
         let address = address.filter(|address| !address.is_unspecified());
-        let is_proxied = protocol == "tcp"
-            && published > 0
-            && address.is_none()
-            && port["mode"] != "host"
-            && mode.is_empty();
+        // In a plain Docker network, a service often trusts its subnet, so it gets its clients directly, as in Compose.
+        let prefers_proxy = fits_proxy && self.container.machine_networks.is_empty();
+        let is_proxied =
+            self.may_use_proxy(port) && (prefers_proxy || [HTTP_PORT, HTTPS_PORT].contains(&published));
         self.description.exposures.push(match published {
             HTTP_PORT if is_proxied => Exposure::Route { route: "/".to_owned(), target },
             _ if is_proxied => Exposure::Port { port: published, target },
             _ => Exposure::Host { address, port: published, protocol: protocol.to_owned(), target },
         });
         if !is_proxied {
-            let binding = json!({
-                "HostIp": port["host_ip"].as_str().unwrap_or_default(),
-                "HostPort": if published == 0 { String::new() } else { published.to_string() },
-            });
-            let bindings = &mut self.host_config("PortBindings")[format!("{target}/{protocol}")];
-            *bindings = items(bindings).cloned().chain([binding]).collect();
+            let bindings = self.container.host().port_bindings.get_or_insert_default();
+            bindings.entry(format!("{target}/{protocol}")).or_default().get_or_insert_default().push(
+                PortBinding {
+                    host_ip: Some(port.host_ip.clone()),
+                    host_port: Some(if published == 0 { String::new() } else { published.to_string() }),
+                },
+            );
         }
         Ok(())
     }
 
     /// The tags for the ports that the proxy publishes.
-    fn port_tags(&mut self) -> Result<Vec<(Exposure, String)>, Problem> {
+    fn port_tags(&mut self) -> Result<Vec<ProxyTag>, Problem> {
         let published: Vec<Exposure> =
             self.description.exposures.iter().filter(|one| !one.is_host()).cloned().collect();
         let mut with_header = BTreeSet::new();
-        let written = &self.service["x-proxy-protocol"];
-        for port in written
-            .as_array()
-            .map_or_else(|| Vec::from_iter((!written.is_null()).then_some(written)), Vec::from_iter)
-        {
-            let number = text(port).and_then(|port| port.parse().ok());
-            let found =
-                published.iter().find(|one| number.is_some() && one.socket().map(|(port, _)| port) == number);
+        for port in &self.service.extensions.proxy_protocol {
+            let found = published
+                .iter()
+                .find(|one| one.socket().is_some_and(|socket| port.parse() == Ok(socket.port)));
             with_header.insert(found.ok_or_else(|| {
                 let fix = "list published TCP ports other than 80, as in [2525]. HTTP routes get X-Forwarded-For instead";
                 self.problem("x-proxy-protocol", format!("{port} is not a port that the proxy opens for this service"), fix)
@@ -130,15 +166,15 @@ impl Builder<'_> {
         }
         let tag = |exposure: &Exposure| {
             let option = if with_header.contains(exposure) { " pxyproto=true" } else { "" };
-            Some((exposure.clone(), exposure.tag()?.1 + option))
+            Some(ProxyTag { exposure: exposure.clone(), text: exposure.tag()? + option })
         };
         Ok(published.iter().filter_map(tag).collect())
     }
 
-    fn register(&mut self, first_port: u16, tags: Vec<(Exposure, String)>) -> Result<(), Problem> {
+    fn register(&mut self, first_port: u16, tags: Vec<ProxyTag>) -> Result<(), Problem> {
         let exposures = &self.description.exposures;
         let mut endpoints: BTreeMap<u16, Endpoint> = BTreeMap::new();
-        for (exposure, tag) in tags {
+        for ProxyTag { exposure, text: tag } in tags {
             let port = exposure.target();
             let endpoint = endpoints.entry(port).or_insert_with(|| Endpoint { port, ..Endpoint::default() });
             if !endpoint.tags.contains(&tag) {
@@ -149,11 +185,7 @@ impl Builder<'_> {
         }
         if exposures.iter().filter(|exposure| !exposure.is_host()).count() > PROXIED_MAX {
             let reason = format!("a service is limited to {PROXIED_MAX} routes and ports of the proxy");
-            return Err(self.problem(
-                "ports",
-                reason,
-                "publish a range with `mode: host`, or use `network_mode: host`",
-            ));
+            return Err(self.problem("x-routes", reason, "use a wildcard, as in *.example.com"));
         }
         if self.description.is_job {
             let reason = "a job cannot have routes or ports of the proxy";

@@ -5,12 +5,11 @@
 use corediscover_catalog::network::RESOLVER;
 use corediscover_catalog::schedule::attachments::{AttachedFile, Content, DIRECTORY};
 use corediscover_registration::directory::SEARCH_DOMAIN;
-use serde_json::json;
 
 use super::Builder;
 use crate::model::Problem;
-use crate::model::compose::{entries, is_unset, items, text, texts};
 use crate::model::container::{RESOLV_CONF, Resolver};
+use crate::model::unit::Sharing;
 
 /// musl ignores a longer search list, and old versions of glibc ignore further domains.
 const SEARCH_BYTES_MAX: usize = 240;
@@ -18,13 +17,18 @@ const SEARCH_DOMAINS_MAX: usize = 6;
 /// The name of the container's own `resolv.conf` among the attachments.
 const FILE: &str = "resolv.conf";
 
+fn fits(domains: &[String], own_domains: &[String]) -> bool {
+    let all = [domains, own_domains].concat();
+    all.len() <= SEARCH_DOMAINS_MAX && all.join(" ").len() <= SEARCH_BYTES_MAX
+}
+
 impl Builder<'_> {
     fn most_dots_in_peer_names(&self) -> usize {
-        let mut names = texts(&self.service["links"]);
-        for (name, peer) in self.project.services().filter(|(name, _)| *name != self.name) {
-            names.push(name.to_owned());
-            names.extend(["container_name", "hostname"].into_iter().filter_map(|key| text(&peer[key])));
-            names.extend(entries(&peer["networks"]).flat_map(|(_, settings)| texts(&settings["aliases"])));
+        let mut names: Vec<&String> = self.service.links.iter().collect();
+        for (name, peer) in self.project.services.iter().filter(|(name, _)| *name != self.name) {
+            names.push(name);
+            names.extend(peer.container_names());
+            names.extend(peer.networks.values().flatten().flat_map(|endpoint| &endpoint.aliases));
         }
         names.iter().map(|name| name.matches('.').count()).max().unwrap_or_default()
     }
@@ -35,7 +39,7 @@ impl Builder<'_> {
 
     pub(super) fn add_resolver(&mut self) -> Result<(), Problem> {
         let [mut servers, own_domains, mut options] =
-            ["dns", "dns_search", "dns_opt"].map(|key| texts(&self.service[key]));
+            [&self.service.dns, &self.service.dns_search, &self.service.dns_opt].map(Vec::clone);
         let own = Resolver {
             servers: servers.clone(),
             search: own_domains.clone(),
@@ -49,7 +53,7 @@ impl Builder<'_> {
             if !options.iter().any(|option| option.starts_with("ndots:")) {
                 options.push(format!("ndots:{}", self.most_dots_in_peer_names() + 1));
             }
-            let has_peers = self.project.services().count() > 1;
+            let has_peers = self.project.services.len() > 1;
             if !servers.is_empty() && has_peers {
                 servers.insert(0, RESOLVER.to_string());
                 self.note("dns", "these servers are only a fallback, because the cluster's resolver has the names of services");
@@ -64,18 +68,18 @@ impl Builder<'_> {
         if self.description.is_lasting && !domains.is_empty() {
             self.container.resolver = Some(self.with_cluster_resolver(own));
         }
-        domains.extend(own_domains);
-        if domains.len() > SEARCH_DOMAINS_MAX || domains.join(" ").len() > SEARCH_BYTES_MAX {
+        // With the cluster's resolver, the domains of the networks are only a fallback.
+        while self.container.resolver.is_some() && !fits(&domains, &own_domains) && domains.pop().is_some() {}
+        if !fits(&domains, &own_domains) {
             let reason = format!(
                 "a service is limited to {SEARCH_DOMAINS_MAX} networks and search domains, with {SEARCH_BYTES_MAX} characters"
             );
             return Err(self.problem("networks", reason, "use fewer networks, or shorter names"));
         }
-        for (field, values) in [("Dns", servers), ("DnsSearch", domains), ("DnsOptions", options)] {
-            if !values.is_empty() {
-                *self.host_config(field) = json!(values);
-            }
-        }
+        domains.extend(own_domains);
+        let host = self.container.host();
+        [host.dns, host.dns_search, host.dns_options] =
+            [servers, domains, options].map(|values| Some(values).filter(|values| !values.is_empty()));
         Ok(())
     }
 
@@ -84,8 +88,9 @@ impl Builder<'_> {
     fn with_cluster_resolver(&mut self, mut resolver: Resolver) -> Resolver {
         resolver.servers.insert(0, RESOLVER.to_string());
         let has_ndots = resolver.options.iter().any(|option| option.starts_with("ndots:"));
-        let private = self.description.networks.iter().filter(|(_, is_shared)| !**is_shared);
-        let mut first: Vec<String> = private.map(|(network, _)| self.domain_of(network)).collect();
+        let private = self.description.networks_that_are(Sharing::Private);
+        let mut first: Vec<String> = private.map(|network| self.domain_of(network)).collect();
+        while !fits(&first, &resolver.search) && first.pop().is_some() {}
         if has_ndots || first.is_empty() {
             first = vec![SEARCH_DOMAIN.to_owned()];
         }
@@ -101,14 +106,15 @@ impl Builder<'_> {
     /// Docker resolves the `hostname` of a container on the same machine to its real address. Returns the path of a
     /// `resolv.conf` that avoids Docker's server, if the service needs one.
     fn bypass_docker(&mut self, resolver: &Resolver, has_ndots: bool) -> Option<String> {
-        let mut peers = self.project.services().filter(|(name, _)| *name != self.name);
-        let (peer, _) = peers.find(|(_, peer)| !is_unset(&peer["hostname"]))?;
-        let mut mounts = ["volumes", "configs"].into_iter().flat_map(|key| items(&self.service[key]));
-        if mounts.any(|mount| mount["target"] == RESOLV_CONF) {
+        let mut peers = self.project.services.iter().filter(|(name, _)| *name != self.name);
+        let (peer, _) = peers.find(|(_, peer)| peer.hostname.is_some())?;
+        let configs = self.service.configs.iter().filter_map(|config| config.target.as_ref());
+        let mut targets = self.service.volumes.iter().map(|mount| &mount.target).chain(configs);
+        if targets.any(|target| target == RESOLV_CONF) || !self.container.machine_networks.is_empty() {
             return None;
         }
         // Only Docker knows the names of the containers that belong to no application.
-        if self.description.networks.values().any(|is_shared| *is_shared) {
+        if self.description.networks_that_are(Sharing::Shared).next().is_some() {
             let text = format!(
                 "the `hostname` of {peer} has no stable address for this service, because it uses a shared network"
             );

@@ -2,64 +2,36 @@
 
 use corediscover_base::address::networks::Network;
 use corediscover_registration::application::route_timeout;
-use serde_json::Value;
 
 use super::Builder;
 use super::networks::is_dns_name;
-use super::ports::HTTP_PORT;
+use super::ports::{HTTP_PORT, ProxyTag};
 use crate::model::Problem;
-use crate::model::compose::{entries, is_unset, text, texts};
+use crate::model::compose::{ROUTE_FORMS, Route};
 use crate::model::exposure::Exposure;
 
 /// The networks of a route are on one line of the unit.
 const ALLOWED_MAX: usize = 32;
-const FORMS: &str =
-    "write [shop.example.com, {route: example.com/api:8080, timeout: 5m, allow: [10.0.0.0/8]}]";
 
 impl Builder<'_> {
-    /// Returns the proxy's tags. `tcp` has the ports of the container.
-    pub(super) fn add_routes(&mut self, tcp: &[u16]) -> Result<Vec<(Exposure, String)>, Problem> {
-        let routes = &self.service["x-routes"];
-        let entries = match routes {
-            Value::Array(entries) => entries.as_slice(),
-            _ if is_unset(routes) => &[],
-            _ => std::slice::from_ref(routes),
-        };
+    /// `tcp` has the ports of the container.
+    pub(super) fn add_routes(&mut self, tcp: &[u16]) -> Result<Vec<ProxyTag>, Problem> {
         let mut tags = Vec::new();
-        for entry in entries {
-            let written = text(entry).or_else(|| text(&entry["route"]));
-            let written =
-                written.ok_or_else(|| self.problem("x-routes", format!("{entry} names no route"), FORMS))?;
-            let exposure = self.route(&written, tcp)?;
-            let plain = exposure.tag().map(|(_, tag)| tag).unwrap_or_default();
-            let options = self.options(entry)?;
+        for route in &self.service.extensions.routes {
+            let exposure = self.route(&route.route, tcp)?;
+            let plain = exposure.tag().unwrap_or_default();
+            let options = options(route).map_err(|reason| self.problem("x-routes", reason, ROUTE_FORMS))?;
             // A proxy of release 0.4 ignores a tag with a timeout, and closes the service if that tag also restricts it.
-            if !options.is_empty() && entry["allow"].is_null() {
-                tags.push((exposure.clone(), plain.clone()));
+            if !options.is_empty() && route.allow.is_none() {
+                tags.push(ProxyTag { exposure: exposure.clone(), text: plain.clone() });
             }
-            tags.push((exposure.clone(), plain + &options));
+            tags.push(ProxyTag { exposure: exposure.clone(), text: plain + &options });
             // The long form of `/` gives port 80 its options.
             if !self.description.exposures.contains(&exposure) {
                 self.description.exposures.push(exposure);
             }
         }
         Ok(tags)
-    }
-
-    /// The options of an entry in the long form, each after a space.
-    fn options(&self, entry: &Value) -> Result<String, Problem> {
-        let mut options = String::new();
-        for (key, value) in entries(entry) {
-            let option = match key {
-                "route" => continue,
-                "timeout" => route_timeout(&text(value).unwrap_or_default())
-                    .map(|time| format!(" timeout={}s", time.as_secs())),
-                "allow" => allow_option(value),
-                _ => Err(format!("a route has no key {key:?}")),
-            };
-            options += &option.map_err(|reason| self.problem("x-routes", reason, FORMS))?;
-        }
-        Ok(options)
     }
 
     /// Parses `HOST[/PATH][:PORT]`.
@@ -83,7 +55,7 @@ impl Builder<'_> {
                 return Err(problem(format!("the service has several ports, and `{written}` names none")));
             }
         };
-        if self.service["network_mode"].as_str().is_some_and(|mode| ["none", "bridge"].contains(&mode)) {
+        if ["none", "bridge"].contains(&self.service.network_mode.as_str()) {
             return Err(self.problem(
                 "x-routes",
                 "the proxy cannot reach this network_mode",
@@ -95,10 +67,15 @@ impl Builder<'_> {
     }
 }
 
-fn allow_option(value: &Value) -> Result<String, String> {
-    let networks = texts(value);
-    if !(1..=ALLOWED_MAX).contains(&networks.len()) || networks.len() != value.as_array().map_or(1, Vec::len)
-    {
+/// The options of an entry in the long form, each after a space.
+fn options(Route { timeout, allow, .. }: &Route) -> Result<String, String> {
+    let allow = allow.as_deref().map(allow_option).transpose()?;
+    let timeout = timeout.as_deref().map(route_timeout).transpose()?;
+    Ok(allow.into_iter().chain(timeout.map(|time| format!(" timeout={}s", time.as_secs()))).collect())
+}
+
+fn allow_option(networks: &[String]) -> Result<String, String> {
+    if !(1..=ALLOWED_MAX).contains(&networks.len()) {
         return Err(format!("`allow` must list 1 to {ALLOWED_MAX} addresses or networks"));
     }
     let is_plain = |text: &str| text.bytes().all(|byte| byte.is_ascii_hexdigit() || b".:/".contains(&byte));

@@ -1,201 +1,196 @@
 //! The keys that become settings of the container, in the same way as in Compose.
 
-use serde_json::{Value, json};
+use std::collections::HashMap;
 
 use super::Builder;
 use crate::model::Problem;
-use crate::model::compose::{entries, integer, is_unset, items, nanoseconds, text_map, texts};
+use crate::model::compose::{self, Integer, Time, Ulimit, seccomp_profile};
+use crate::model::container::{
+    ContainerCreateBody, DeviceMapping, DeviceRequest, HealthConfig, HostConfig, HostConfigLogConfig,
+    ResourcesUlimits,
+};
+use crate::model::resources::Resource;
+use crate::model::unit::is_literal;
 
-const CONFIG: [(&str, &str); 7] = [
-    ("hostname", "Hostname"),
-    ("domainname", "Domainname"),
-    ("user", "User"),
-    ("tty", "Tty"),
-    ("stdin_open", "OpenStdin"),
-    ("working_dir", "WorkingDir"),
-    ("stop_signal", "StopSignal"),
-];
-
-const HOST_CONFIG: [(&str, &str); 18] = [
-    ("annotations", "Annotations"),
-    ("cap_add", "CapAdd"),
-    ("cap_drop", "CapDrop"),
-    ("cgroup", "CgroupnsMode"),
-    ("cgroup_parent", "CgroupParent"),
-    ("cpuset", "CpusetCpus"),
-    ("device_cgroup_rules", "DeviceCgroupRules"),
-    ("group_add", "GroupAdd"),
-    ("ipc", "IpcMode"),
-    ("oom_kill_disable", "OomKillDisable"),
-    ("pid", "PidMode"),
-    ("privileged", "Privileged"),
-    ("read_only", "ReadonlyRootfs"),
-    ("runtime", "Runtime"),
-    ("storage_opt", "StorageOpt"),
-    ("sysctls", "Sysctls"),
-    ("userns_mode", "UsernsMode"),
-    ("uts", "UTSMode"),
-];
-
-/// JSON pointers. A later row takes precedence.
-const NUMBERS: [(&str, &str); 15] = [
-    ("/cpu_period", "CpuPeriod"),
-    ("/cpu_quota", "CpuQuota"),
-    ("/cpu_rt_period", "CpuRealtimePeriod"),
-    ("/cpu_rt_runtime", "CpuRealtimeRuntime"),
-    ("/cpu_shares", "CpuShares"),
-    ("/mem_limit", "Memory"),
-    ("/deploy/resources/limits/memory", "Memory"),
-    ("/mem_reservation", "MemoryReservation"),
-    ("/deploy/resources/reservations/memory", "MemoryReservation"),
-    ("/mem_swappiness", "MemorySwappiness"),
-    ("/memswap_limit", "MemorySwap"),
-    ("/oom_score_adj", "OomScoreAdj"),
-    ("/pids_limit", "PidsLimit"),
-    ("/deploy/resources/limits/pids", "PidsLimit"),
-    ("/shm_size", "ShmSize"),
-];
-
-const DURATIONS: [(&str, &str); 4] = [
-    ("interval", "Interval"),
-    ("timeout", "Timeout"),
-    ("start_period", "StartPeriod"),
-    ("start_interval", "StartInterval"),
-];
+/// Docker's default for `stop_grace_period`.
+const STOP_SECONDS: u64 = 10;
 
 impl Builder<'_> {
     pub(super) fn add_settings(&mut self) -> Result<(), Problem> {
         let service = self.service;
-        for (key, field) in CONFIG.into_iter().filter(|(key, _)| !is_unset(&service[*key])) {
-            self.container.create[field] = service[key].clone();
-        }
-        for (key, field) in HOST_CONFIG.into_iter().filter(|(key, _)| !is_unset(&service[*key])) {
-            *self.host_config(field) = service[key].clone();
-        }
-        for (pointer, field) in NUMBERS {
-            if let Some(number) = service.pointer(pointer).and_then(integer) {
-                *self.host_config(field) = number.into();
-            }
-        }
-        // For these keys, an empty list or `false` overrides the image or the daemon.
-        for (key, field) in [("command", "Cmd"), ("entrypoint", "Entrypoint")] {
-            self.container.create[field] = service[key].clone();
-        }
-        *self.host_config("Init") = service["init"].clone();
-        // A variable without a value removes the image's variable.
-        let variable = |(key, value): (&str, &Value)| {
-            value.as_str().map_or(key.to_owned(), |value| format!("{key}={value}"))
+        let variable = |(name, value): (&String, &Option<String>)| match value {
+            Some(value) => format!("{name}={value}"),
+            None => name.clone(),
         };
-        self.container.create["Env"] = entries(&service["environment"]).map(variable).collect();
-        self.container.create["Labels"] = json!(text_map(&service["labels"]));
-        if entries(&service["labels"]).any(|(key, _)| key.starts_with("SERVICE_")) {
-            self.note("labels", "SERVICE_ labels have no effect; use x-routes and healthcheck");
-        }
-        if entries(&service["labels"]).any(|(key, _)| key.starts_with("traefik."))
-            && is_unset(&service["x-routes"])
-        {
-            self.note(
-                "labels",
-                "the cluster's proxy does not read Traefik's labels; x-routes gives the service a route",
-            );
-        }
-        if !is_unset(&service["stop_grace_period"]) {
-            self.container.create["StopTimeout"] = self.stop_seconds().into();
-        }
-        if !is_unset(&service["logging"]) {
-            let driver = service["logging"]["driver"].as_str().unwrap_or_default();
-            *self.host_config("LogConfig") =
-                json!({"Type": driver, "Config": text_map(&service["logging"]["options"])});
-        }
-        self.add_health_check();
-        self.add_resources();
+        self.container.create = ContainerCreateBody {
+            cmd: service.command.clone(),
+            entrypoint: service.entrypoint.clone(),
+            env: Some(service.environment.iter().map(variable).collect()),
+            labels: Some(service.labels.clone()),
+            hostname: service.hostname.clone(),
+            domainname: service.domainname.clone(),
+            user: service.user.clone(),
+            working_dir: service.working_dir.clone(),
+            tty: service.tty,
+            open_stdin: service.stdin_open,
+            stop_signal: service.stop_signal.clone(),
+            stop_timeout: service.stop_grace_period.and_then(|time| time.seconds().try_into().ok()),
+            healthcheck: self.health_check(),
+            host_config: Some(self.host_config()),
+            ..ContainerCreateBody::default()
+        };
+        self.container.find_templates();
+        self.note_labels();
+        self.add_limits();
+        self.add_devices();
         self.add_isolation()
     }
 
+    fn host_config(&self) -> HostConfig {
+        let service = self.service;
+        let tmpfs = service.tmpfs.iter().map(|mount| {
+            let (path, options) = mount.split_once(':').unwrap_or((mount, ""));
+            (path.to_owned(), options.to_owned())
+        });
+        HostConfig {
+            annotations: service.annotations.clone(),
+            cap_add: service.cap_add.clone(),
+            cap_drop: service.cap_drop.clone(),
+            cgroup_parent: service.cgroup_parent.clone(),
+            device_cgroup_rules: service.device_cgroup_rules.clone(),
+            extra_hosts: Some(service.extra_hosts.0.clone()).filter(|hosts| !hosts.is_empty()),
+            group_add: service.group_add.clone(),
+            init: service.init,
+            log_config: service.logging.as_ref().map(|logging| HostConfigLogConfig {
+                typ: Some(logging.driver.clone()),
+                config: Some(logging.options.clone()),
+            }),
+            privileged: service.privileged,
+            readonly_rootfs: service.read_only,
+            runtime: service.runtime.clone(),
+            storage_opt: service.storage_opt.clone(),
+            sysctls: service.sysctls.clone(),
+            tmpfs: Some(tmpfs.collect::<HashMap<_, _>>()).filter(|mounts| !mounts.is_empty()),
+            userns_mode: service.userns_mode.clone(),
+            uts_mode: service.uts.clone(),
+            ..HostConfig::default()
+        }
+    }
+
+    fn note_labels(&mut self) {
+        if self.service.labels.keys().any(|key| key.starts_with("SERVICE_")) {
+            self.note("labels", "SERVICE_ labels have no effect; use x-routes and healthcheck");
+        }
+    }
+
     pub(super) fn stop_seconds(&self) -> u64 {
-        nanoseconds(&self.service["stop_grace_period"]).map_or(10, |time| time.unsigned_abs() / 1_000_000_000)
+        self.service.stop_grace_period.map_or(STOP_SECONDS, Time::seconds)
     }
 
-    fn add_health_check(&mut self) {
-        let check = &self.service["healthcheck"];
-        if is_unset(check) {
-            return;
-        }
-        let test = if check["disable"] == true { json!(["NONE"]) } else { check["test"].clone() };
-        let mut settings = json!({"Test": test, "Retries": check["retries"]});
-        for (key, field) in DURATIONS {
-            settings[field] = json!(nanoseconds(&check[key]));
-        }
-        self.container.create["Healthcheck"] = settings;
+    fn health_check(&self) -> Option<HealthConfig> {
+        let check = self.service.healthcheck.as_ref()?;
+        let nanoseconds = |time: Option<Time>| time.map(|time| time.nanoseconds);
+        Some(HealthConfig {
+            test: if check.disable { Some(vec!["NONE".to_owned()]) } else { check.test.clone() },
+            retries: check.retries.map(i64::from),
+            interval: nanoseconds(check.interval),
+            timeout: nanoseconds(check.timeout),
+            start_period: nanoseconds(check.start_period),
+            start_interval: nanoseconds(check.start_interval),
+        })
     }
 
-    fn add_resources(&mut self) {
-        let (service, resources) = (self.service, &self.service["deploy"]["resources"]);
-        let cpus = [&resources["limits"]["cpus"], &service["cpus"]]
-            .into_iter()
-            .find_map(|cpus| cpus.as_f64().or_else(|| cpus.as_str()?.parse().ok()));
-        if let Some(cpus) = cpus {
-            *self.host_config("NanoCpus") = json!(format!("{:.0}", cpus * 1e9).parse::<i64>().ok());
-        }
-        for (name, limit) in entries(&service["ulimits"]) {
-            let value = |key: &str| integer(limit).or_else(|| integer(&limit[key])).unwrap_or_default();
-            self.push("Ulimits", json!({"Name": name, "Soft": value("soft"), "Hard": value("hard")}));
-        }
-        let requests = items(&resources["reservations"]["devices"]).map(|request| (request, false));
-        for (request, is_gpu) in requests.chain(items(&service["gpus"]).map(|request| (request, true))) {
-            let mut capabilities = texts(&request["capabilities"]);
-            capabilities.extend(is_gpu.then(|| "gpu".to_owned()));
-            let request = json!({
-                "Driver": request["driver"], "Count": integer(&request["count"]), "DeviceIDs": request["device_ids"],
-                "Capabilities": [capabilities], "Options": request["options"],
+    fn add_limits(&mut self) {
+        let (service, host) = (self.service, self.container.host());
+        let (limits, reservations) =
+            (&service.deploy.resources.limits, &service.deploy.resources.reservations);
+        let number = |integer: Option<Integer>| integer.map(i64::from);
+        host.nano_cpus = limits.cpus.or(service.cpus).map(|cpus| cpus.billionths);
+        host.cpuset_cpus.clone_from(&service.cpuset);
+        host.cpu_period = number(service.cpu_period);
+        host.cpu_quota = number(service.cpu_quota);
+        host.cpu_realtime_period = number(service.cpu_rt_period);
+        host.cpu_realtime_runtime = number(service.cpu_rt_runtime);
+        host.cpu_shares = number(service.cpu_shares);
+        host.memory = number(limits.memory.or(service.mem_limit));
+        host.memory_reservation = number(reservations.memory.or(service.mem_reservation));
+        host.memory_swappiness = number(service.mem_swappiness);
+        host.memory_swap = number(service.memswap_limit);
+        host.oom_kill_disable = service.oom_kill_disable;
+        host.oom_score_adj = number(service.oom_score_adj);
+        host.pids_limit = number(limits.pids.or(service.pids_limit));
+        host.shm_size = number(service.shm_size);
+        for (name, limit) in &service.ulimits {
+            let values = match *limit {
+                Ulimit::Single(value) => [Some(value); 2],
+                Ulimit::Range { soft, hard } => [soft, hard],
+            };
+            let [soft, hard] = values.map(|value| Some(number(value).unwrap_or_default()));
+            host.ulimits.get_or_insert_default().push(ResourcesUlimits {
+                name: Some(name.clone()),
+                soft,
+                hard,
             });
-            self.push("DeviceRequests", request);
         }
-        for device in items(&service["devices"]) {
-            // Compose before 2.29 prints the short syntax.
-            let short: Vec<&str> = device.as_str().map(|text| text.split(':').collect()).unwrap_or_default();
-            let part = |key: &str, at: usize| device[key].as_str().or(short.get(at).copied());
-            let source = part("source", 0).unwrap_or_default();
-            if source.starts_with('/') {
-                let (target, permissions) =
-                    (part("target", 1).unwrap_or(source), part("permissions", 2).unwrap_or("rwm"));
-                self.push("Devices", json!({"PathOnHost": source, "PathInContainer": target, "CgroupPermissions": permissions}));
-            } else {
-                self.push("DeviceRequests", json!({"Driver": "cdi", "DeviceIDs": [source]}));
+    }
+
+    fn add_devices(&mut self) {
+        let (service, host) = (self.service, self.container.host());
+        let request = |request: &compose::DeviceRequest, further: &[String]| DeviceRequest {
+            driver: request.driver.clone(),
+            count: request.count.map(i64::from),
+            device_ids: request.device_ids.clone(),
+            capabilities: Some(vec![[&request.capabilities[..], further].concat()]),
+            options: request.options.clone(),
+        };
+        let reserved = service.deploy.resources.reservations.devices.iter().map(|one| request(one, &[]));
+        for request in reserved.chain(service.gpus.iter().map(|one| request(one, &["gpu".to_owned()]))) {
+            if request.driver.as_deref() == Some("nvidia") {
+                self.description.resources.insert(Resource::Device("/dev/nvidiactl".to_owned()));
             }
+            host.device_requests.get_or_insert_default().push(request);
         }
-        for mount in texts(&service["tmpfs"]) {
-            let (path, options) = mount.split_once(':').unwrap_or((&mount, ""));
-            self.host_config("Tmpfs")[path] = options.into();
+        for compose::Device { source, target, permissions } in service.devices.iter().cloned() {
+            if source.starts_with('/') {
+                self.description
+                    .resources
+                    .extend(is_literal(&source).then(|| Resource::Device(source.clone())));
+                host.devices.get_or_insert_default().push(DeviceMapping {
+                    path_on_host: Some(source),
+                    path_in_container: Some(target),
+                    cgroup_permissions: Some(permissions),
+                });
+            } else {
+                host.device_requests.get_or_insert_default().push(DeviceRequest {
+                    driver: Some("cdi".to_owned()),
+                    device_ids: Some(vec![source]),
+                    ..DeviceRequest::default()
+                });
+            }
         }
     }
 
     fn add_isolation(&mut self) -> Result<(), Problem> {
-        for key in ["ipc", "pid"] {
-            if self.service[key].as_str().is_some_and(|mode| mode.contains(':')) {
-                let reason = "the other container may be on another machine";
-                return Err(self.problem(
-                    key,
-                    reason,
-                    "remove the key, or run both programs in one container",
-                ));
-            }
-        }
-        for option in texts(&self.service["security_opt"]) {
-            match option.split_once(['=', ':']) {
-                Some(("systempaths", "unconfined")) => {
-                    *self.host_config("MaskedPaths") = json!([]);
-                    *self.host_config("ReadonlyPaths") = json!([]);
-                }
-                Some(("seccomp", path)) if !["unconfined", "builtin"].contains(&path) => {
-                    let profile = self.local_file("security_opt", &self.project.directory.join(path))?;
-                    self.push(
-                        "SecurityOpt",
-                        format!("seccomp={}", String::from_utf8_lossy(&profile.content.0)),
-                    );
-                }
-                _ => self.push("SecurityOpt", option),
-            }
+        let service = self.service;
+        let cgroup = service.cgroup.as_deref().map(str::parse).transpose();
+        self.container.host().cgroupns_mode =
+            cgroup.map_err(|_| self.problem("cgroup", "it is not a mode", "write host or private"))?;
+        self.container.host().ipc_mode =
+            service.ipc.as_ref().map(|mode| self.namespace("ipc", mode)).transpose()?;
+        self.container.host().pid_mode =
+            service.pid.as_ref().map(|mode| self.namespace("pid", mode)).transpose()?;
+        for option in &service.security_opt {
+            let option = if let Some(path) = seccomp_profile(option) {
+                let profile = self.local_file("security_opt", &self.project.directory.join(path))?;
+                format!("seccomp={}", String::from_utf8_lossy(&profile.0))
+            } else if option.split_once(['=', ':']) == Some(("systempaths", "unconfined")) {
+                let host = self.container.host();
+                (host.masked_paths, host.readonly_paths) = (Some(Vec::new()), Some(Vec::new()));
+                continue;
+            } else {
+                option.clone()
+            };
+            self.container.host().security_opt.get_or_insert_default().push(option);
         }
         Ok(())
     }

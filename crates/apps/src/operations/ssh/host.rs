@@ -8,12 +8,12 @@ use corediscover_host::console::EXIT_USAGE;
 use corediscover_scheduler::model::guard::{self, CopyReport};
 use corediscover_scheduler::model::unit_data::Store;
 use serde::Deserialize;
-use serde_json::Value;
 
 use crate::model::container::VolumeSettings;
-use crate::model::image::PULLED;
+use crate::model::image::{Inspection, PULLED};
+use crate::model::machine_call::{Call, Reply};
 use crate::model::machine_request::{self, Reports};
-use crate::operations::connection::{Completion, Host};
+use crate::operations::connection::{Completion, ContainerState, Host};
 use crate::relay::Request;
 
 /// Pulls with the Docker configuration on standard input, if there is one. `/run` is in memory. A new image
@@ -67,7 +67,7 @@ impl Host for Machine {
         self.agent_output(&["app", "request"], &serde_json::to_vec(request)?)
     }
 
-    fn inspect_image(&self, reference: &str) -> anyhow::Result<Value> {
+    fn inspect_image(&self, reference: &str) -> anyhow::Result<Inspection> {
         let words = ["docker", "image", "inspect", "--format={{json .}}", "--", reference];
         Ok(serde_json::from_slice(&self.run_as_root(&words, &[])?.stdout)?)
     }
@@ -95,7 +95,7 @@ impl Host for Machine {
         Ok(self.run_as_root(&["docker", "info", "--format={{.IndexServerAddress}}"], &[])?.text())
     }
 
-    fn container_state(&self, container: &str) -> anyhow::Result<Value> {
+    fn container_state(&self, container: &str) -> anyhow::Result<ContainerState> {
         let words = ["docker", "container", "inspect", "--format={{json .State}}", "--", container];
         Ok(serde_json::from_slice(&self.run_as_root(&words, &[])?.stdout)?)
     }
@@ -118,6 +118,17 @@ impl Host for Machine {
             return Ok(Reports::new());
         }
         Ok(serde_json::from_str(&output.expect_success(&format!("a request to {}", self.target.name))?)?)
+    }
+
+    fn call(&self, call: &Call, payload: &[u8]) -> anyhow::Result<Option<Reply>> {
+        let input = [&serde_json::to_vec(call)?[..], b"\n", payload].concat();
+        let output = self.run_as_root(&[self.program(), "app", "call"], &input)?;
+        if output.code == i32::from(EXIT_USAGE) {
+            return Ok(None);
+        }
+        Ok(Some(serde_json::from_str(
+            &output.expect_success(&format!("a request to {}", self.target.name))?,
+        )?))
     }
 
     fn volume_settings(&self, names: &[&str]) -> anyhow::Result<BTreeMap<String, VolumeSettings>> {

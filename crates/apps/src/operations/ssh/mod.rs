@@ -17,8 +17,8 @@ use corediscover_scheduler::operations::signers::KeyFiles;
 use super::Access;
 use super::connection::{Connection, Host};
 use super::process::{Process, ThisProcess};
-use crate::model::clashes::MachineFacts;
-use crate::model::homes::Findings;
+use crate::model::machine_facts::MachineFacts;
+use crate::model::pinning::Findings;
 use crate::workstation::docker;
 
 /// Connects to all working machines of the cluster.

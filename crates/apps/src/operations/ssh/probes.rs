@@ -11,8 +11,8 @@ use corediscover_scheduler::fleetctl::scheduled::is_online;
 use corediscover_scheduler::guard::HOLDER;
 use corediscover_scheduler::model::unit_data::Store;
 
-use crate::model::clashes::MachineFacts;
-use crate::model::homes::{Findings, FoundCopy};
+use crate::model::machine_facts::MachineFacts;
+use crate::model::pinning::{Findings, FoundCopy};
 
 /// Prints a line for each store: `-` if there is no such data, or else `+` and the running containers that use it.
 /// Unrelated containers often share a directory, so only those of the Compose project `$1` count there.
@@ -27,13 +27,13 @@ const FIND_STORES: &str = r#"volumes=$(docker volume ls --quiet) || exit
         esac
     done"#;
 
-/// Runs a script as root on all working machines, and returns each output with the node's name.
+/// Runs a script as root on all working machines, and returns each output by the node's name.
 pub(super) fn on_nodes(
     session: &Session<'_>,
     overview: &Overview,
     script: &str,
     arguments: &[&str],
-) -> anyhow::Result<Vec<(String, String)>> {
+) -> anyhow::Result<BTreeMap<String, String>> {
     let words = [&["sh", "-c", script, "sh"], arguments].concat();
     let run = |(node, machine): &(String, &Machine)| {
         let text =
@@ -61,11 +61,11 @@ pub(super) fn find_stores(
             stores.iter().zip(text.lines()).filter_map(|(store, line)| Some((store, line.strip_prefix('+')?)))
         {
             let is_foreign = |name: &&str| !name.starts_with(PREFIX) && !name.starts_with(HOLDER);
-            let user = users.split_whitespace().find(is_foreign).map(str::to_owned);
+            let users = users.split_whitespace().filter(is_foreign).map(str::to_owned).collect();
             findings
                 .entry(store.clone())
                 .or_default()
-                .insert(node.clone(), FoundCopy { user, is_outdated: false });
+                .insert(node.clone(), FoundCopy { users, is_outdated: false });
         }
     }
     Ok(findings)

@@ -5,6 +5,8 @@ mod containers;
 mod data;
 mod interruptions;
 mod lease;
+mod placement;
+mod selection;
 mod simulation;
 
 use serde_json::{Value, json};
@@ -25,8 +27,12 @@ const BROKEN: Shop = Shop { web: "web:crashes", migrate: "migrate:2", ..FIRST };
 
 impl Shop {
     fn deploy(self) -> Command {
+        Command::Deploy(self.services())
+    }
+
+    fn services(self) -> Value {
         let after = |service: &str, condition: &str| -> Value { json!({service: {"condition": condition}}) };
-        Command::Deploy(json!({
+        json!({
             "db": {
                 "image": self.db,
                 "networks": {"default": null},
@@ -43,7 +49,7 @@ impl Shop {
                 "depends_on": after("migrate", "service_completed_successfully"),
                 "deploy": {"replicas": 2},
             },
-        }))
+        })
     }
 
     /// Checks both the machines' containers and the rows of `app ps`.

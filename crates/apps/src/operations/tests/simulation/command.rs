@@ -12,13 +12,13 @@ use super::connection::{MemoryConnection, NoImages};
 use super::moves::MemoryHosts;
 use super::terminal::Terminal;
 use crate::model::compose::Project;
-use crate::model::translate::Inputs;
 use crate::operations::Reporter;
 use crate::operations::connection::Connection as _;
 use crate::operations::control::Controller;
-use crate::operations::deploy::{ImageOptions, Options, deploy};
+use crate::operations::deploy::{Options, Source, deploy};
 use crate::operations::removal::remove;
 
+const COMMIT: &str = "0123456789ab";
 const TIMEOUT: Duration = Duration::from_mins(2);
 
 #[derive(Debug, Clone)]
@@ -30,6 +30,11 @@ pub(crate) enum Command {
     DeployConfirmed {
         services: Value,
         without_data: Option<&'static str>,
+    },
+    /// A deployment of only this service.
+    DeployService {
+        services: Value,
+        service: &'static str,
     },
     Rollback(Option<u64>),
     Scale {
@@ -64,6 +69,12 @@ impl Command {
                 let without_data = without_data.into_iter().map(str::to_owned).collect();
                 run_deploy(terminal, services, Options { yes: true, without_data, ..options() }, reporter)
             }
+            Self::DeployService { ref services, service } => run_deploy(
+                terminal,
+                services,
+                Options { services: [service.to_owned()].into(), ..options() },
+                reporter,
+            ),
             Self::Rollback(number) => controller.rollback(number, reporter),
             Self::Scale { service, replicas } => {
                 controller.scale(&[(service.to_owned(), replicas)], reporter)
@@ -88,14 +99,7 @@ impl Command {
 }
 
 fn options() -> Options {
-    Options {
-        dry_run: false,
-        images: ImageOptions::default(),
-        yes: false,
-        without_data: [].into(),
-        choices: Vec::new(),
-        timeout: TIMEOUT,
-    }
+    Options { timeout: TIMEOUT, ..Options::default() }
 }
 
 fn run_deploy(
@@ -117,6 +121,7 @@ fn run_deploy(
         },
     });
     terminal.cluster.world().oracle.deploy();
-    let project = Project::new(Path::new("/project"), model, Value::Null);
-    deploy(&mut MemoryConnection::new(terminal), &NoImages, &project, Inputs::default(), &options, reporter)
+    let project = Project::new(Path::new("/project"), model, &Value::Null).unwrap();
+    let source = Source { project, variables: [].into(), commit: Some(COMMIT.to_owned()) };
+    deploy(&mut MemoryConnection::new(terminal), &NoImages, source, &options, reporter)
 }

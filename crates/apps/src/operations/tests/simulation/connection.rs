@@ -13,16 +13,18 @@ use corediscover_scheduler::model::unit_data::Store;
 use corediscover_scheduler::operations::cluster::Cluster;
 use corediscover_scheduler::operations::signers::KeyFiles;
 use corediscover_scheduler::operations::transport::{self, Transport};
-use serde_json::{Value, json};
 
 use super::terminal::Terminal;
 use super::world::{NODES, World};
-use crate::model::clashes::MachineFacts;
 use crate::model::container::VolumeSettings;
-use crate::model::homes::{Findings, FoundCopy};
+use crate::model::image::Inspection;
+use crate::model::machine_call::{Call, Reply};
+use crate::model::machine_facts::MachineFacts;
 use crate::model::machine_request::{self, Reports};
+use crate::model::pinning::{Findings, FoundCopy};
+use crate::model::resources::Resource;
 use crate::model::short_digest;
-use crate::operations::connection::{Completion, Connection, Host};
+use crate::operations::connection::{Completion, Connection, ContainerState, HealthState, Host};
 use crate::operations::images::Builder;
 use crate::operations::process::Process;
 use crate::relay::Request;
@@ -147,11 +149,12 @@ impl Host for MemoryHost<'_> {
         }
     }
 
-    fn inspect_image(&self, reference: &str) -> anyhow::Result<Value> {
+    fn inspect_image(&self, reference: &str) -> anyhow::Result<Inspection> {
         self.terminal.read(format!("inspect {reference} on {}", self.node), |world| {
             ensure!(world.machines[self.node].images.contains(reference), "no such image");
             let repository = reference.split([':', '@']).next().unwrap();
-            Ok(json!({"RepoDigests": [format!("{repository}@sha256:{}", short_digest(reference, 64))]}))
+            let digest = format!("{repository}@sha256:{}", short_digest(reference, 64));
+            Ok(Inspection { repo_digests: Some(vec![digest]), ..Inspection::default() })
         })
     }
 
@@ -166,13 +169,14 @@ impl Host for MemoryHost<'_> {
         panic!("registry logins are not simulated")
     }
 
-    fn container_state(&self, name: &str) -> anyhow::Result<Value> {
+    fn container_state(&self, name: &str) -> anyhow::Result<ContainerState> {
         self.terminal.read(format!("inspect {name} on {}", self.node), |world| {
             let mut containers = world.machines[self.node].containers.values();
             let container =
                 containers.find(|container| container.name == name).context("no such container")?;
             let status = if container.is_unhealthy() { "unhealthy" } else { "healthy" };
-            Ok(json!({"Running": container.is_running(), "Health": {"Status": status}}))
+            let health = Some(HealthState { status: status.to_owned(), log: None });
+            Ok(ContainerState { running: container.is_running(), health })
         })
     }
 
@@ -201,6 +205,22 @@ impl Host for MemoryHost<'_> {
             }),
             _ => self.terminal.read(description, |_| Ok(Reports::new())),
         }
+    }
+
+    fn call(&self, call: &Call, _: &[u8]) -> anyhow::Result<Option<Reply>> {
+        self.terminal.read(format!("{call:?} on {}", self.node), |world| {
+            let mut reply = Reply::default();
+            match call {
+                Call::FindResources { resources } => {
+                    let paths = world.machines[self.node].disk.copies.keys();
+                    let paths = paths.map(|store| Resource::Path(store.source().to_owned()));
+                    reply.resources = paths.filter(|path| resources.contains(path)).collect();
+                }
+                Call::FindProject { .. } | Call::ReadContents { .. } => {}
+                _ => panic!("adoptions and bundles are not simulated"),
+            }
+            Ok(Some(reply))
+        })
     }
 
     fn volume_settings(&self, names: &[&str]) -> anyhow::Result<BTreeMap<String, VolumeSettings>> {
@@ -256,7 +276,7 @@ impl Builder for NoImages {
         panic!("builds are not simulated")
     }
 
-    fn inspect_image(&self, _: &str) -> anyhow::Result<Value> {
+    fn inspect_image(&self, _: &str) -> anyhow::Result<Inspection> {
         bail!("no such image")
     }
 

@@ -41,8 +41,8 @@ use self::connection::MemoryConnection;
 pub(super) use self::terminal::{Fault, FaultKind, Run, Step, Terminal};
 use self::world::{Observations, Past, World};
 use crate::model::summary::{HistoryRow, ReplicaRow};
-use crate::operations::ledger::Ledger;
 use crate::operations::remote::Remote;
+use crate::operations::stored_record::StoredRecord;
 
 const APPLICATION: &str = "shop";
 const KEY_FILE: &str = "key";
@@ -97,12 +97,12 @@ impl TestCluster {
 
     /// The command and the outcome in each row of `app history`.
     pub(super) fn history(&self) -> Vec<String> {
-        let ledger = self.inspect(|remote| Ledger::read(remote, APPLICATION));
-        HistoryRow::all(&ledger.record).iter().map(|row| format!("{}: {}", row.action, row.outcome)).collect()
+        let stored = self.inspect(|remote| StoredRecord::read(remote, APPLICATION));
+        HistoryRow::all(&stored.record).iter().map(|row| format!("{}: {}", row.action, row.outcome)).collect()
     }
 
     pub(super) fn has_lease(&self) -> bool {
-        self.inspect(|remote| Ledger::read(remote, APPLICATION)).record.lease.is_some()
+        self.inspect(|remote| StoredRecord::read(remote, APPLICATION)).record.lease.is_some()
     }
 
     pub(super) fn overview(&self) -> Overview {

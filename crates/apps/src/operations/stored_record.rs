@@ -10,7 +10,7 @@ use corediscover_host::console::Console;
 use corediscover_host::hint::{causes, fault};
 use corediscover_host::versioned::Format;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::remote::Remote;
 use crate::model::record::{FORMAT, Lease, PREFIX, Record};
@@ -29,6 +29,18 @@ struct Entry {
     key: String,
     value: Option<String>,
     modify_index: u64,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct TransactionResponse {
+    results: Option<Vec<TransactionResult>>,
+}
+
+#[derive(Deserialize)]
+struct TransactionResult {
+    #[serde(rename = "KV")]
+    entry: Entry,
 }
 
 impl Entry {
@@ -54,7 +66,7 @@ pub(super) fn all(
     Ok(records)
 }
 
-pub(super) struct Ledger {
+pub(super) struct StoredRecord {
     pub record: Record,
     application: String,
     /// The entry's `ModifyIndex`; 0 if it does not exist.
@@ -65,7 +77,7 @@ pub(super) struct Ledger {
     pub is_corrected: bool,
 }
 
-impl Ledger {
+impl StoredRecord {
     pub(super) fn read(remote: &Remote<'_>, application: &str) -> anyhow::Result<Self> {
         let entry = remote.get::<Vec<Entry>>(&format!("/v1/kv/{PREFIX}{application}"), &[])?.pop();
         let record = entry.as_ref().map(Entry::record).transpose()?.unwrap_or_default();
@@ -84,15 +96,15 @@ impl Ledger {
         console.note(&format!("checking whether the command that {holder} has started is still running"));
         loop {
             remote.process.sleep(Duration::from_secs(1));
-            let ledger = Self::read(remote, application)?;
-            if ledger.record.lease.is_some() && ledger.index != first.index {
+            let stored = Self::read(remote, application)?;
+            if stored.record.lease.is_some() && stored.index != first.index {
                 return Err(fault(
                     format!("a command of {holder} is changing {application}"),
                     "wait until it has finished",
                 ));
             }
-            if ledger.record.lease.is_none() || remote.process.since(begin) >= EXPIRES_AFTER {
-                return Ok(ledger);
+            if stored.record.lease.is_none() || remote.process.since(begin) >= EXPIRES_AFTER {
+                return Ok(stored);
             }
         }
     }
@@ -114,7 +126,7 @@ impl Ledger {
         remote: &Remote<'_>,
         work: impl FnOnce(&mut Self) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
-        let holder = std::env::var("USER").unwrap_or_else(|_| "an operator".to_owned());
+        let holder = crate::workstation::operator();
         self.record.lease = Some(Lease {
             id: format!("{:032x}", remote.process.random()),
             holder,
@@ -158,9 +170,8 @@ impl Ledger {
             }
         };
         self.index = if response.status == 200 {
-            serde_json::from_str::<Value>(&response.body)?["Results"][0]["KV"]["ModifyIndex"]
-                .as_u64()
-                .unwrap_or_default()
+            let results = serde_json::from_str::<TransactionResponse>(&response.body)?.results;
+            results.into_iter().flatten().next().map_or(0, |result| result.entry.modify_index)
         } else {
             // An earlier attempt may have succeeded without a response.
             let stored = Self::read(remote, &self.application)?;

@@ -1,20 +1,20 @@
 //! Compares a target with the scheduler's table.
 
+mod placement;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use corediscover_catalog::schedule::application::{JOB_PREFIX, UnitName};
 use corediscover_catalog::schedule::messages::Health;
 use corediscover_catalog::schedule::rows::{Phase, SignedUnit};
-use corediscover_scheduler::model::trial::Trial;
-use corediscover_scheduler::model::unit_data::Store;
 use serde::Serialize;
 
 use super::Problem;
-use super::homes::{self, Findings, Group};
+use super::pinning::Group;
 use super::record::Revision;
 use super::snapshot::Snapshot;
 use super::target::{Service, Target};
-use super::unit::{self, Description, ReplicaRules};
+use super::unit::{Description, ReplicaRules};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -33,7 +33,7 @@ pub enum Action {
 pub struct Wanted {
     pub unit: SignedUnit,
     /// The machine of a pinned unit.
-    pub home: Option<String>,
+    pub node: Option<String>,
     /// Whether the table already has it in this form.
     pub is_stored: bool,
 }
@@ -44,6 +44,13 @@ pub struct ServicePlan {
     pub replicas: Vec<Wanted>,
     /// The units to destroy.
     pub obsolete: Vec<String>,
+    rules: ReplicaRules,
+}
+
+#[derive(Debug, Clone)]
+pub struct PinnedGroup {
+    pub node: String,
+    pub group: Group,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -51,8 +58,11 @@ pub struct Plan {
     pub services: BTreeMap<String, ServicePlan>,
     /// The versions and anchors that the table lacks. They never run.
     pub inactive: Vec<Wanted>,
-    /// The groups of pinned units, each with its machine.
-    pub homes: Vec<(String, Group)>,
+    pub pinned: Vec<PinnedGroup>,
+    /// The services that the plan leaves alone because the machine with their data is lost.
+    pub unavailable: BTreeMap<String, Problem>,
+    /// The paths, devices and addresses that services will not find.
+    pub warnings: Vec<String>,
 }
 
 fn unsigned(name: String, text: String) -> SignedUnit {
@@ -77,6 +87,7 @@ impl Plan {
             let rules = ReplicaRules {
                 conflicts: conflicts(target, name, snapshot),
                 shares_data_with: co_writers(target, name),
+                nodes: BTreeSet::new(),
             };
             let text = rules.append_to(&service.text);
             let replicas = instances(name, service, revision).into_iter().map(|instance| {
@@ -85,11 +96,16 @@ impl Plan {
                     unit.desired == Phase::Launched && unit.copies.values().all(|copy| !copy.held)
                 });
                 let is_stored = is_launched && snapshot.trusted_text(&name) == Some(&service.text);
-                Wanted { unit: unsigned(name, text.clone()), home: None, is_stored }
+                Wanted { unit: unsigned(name, text.clone()), node: None, is_stored }
             });
             plan.services.insert(
                 name.clone(),
-                ServicePlan { action: Action::Keep, replicas: replicas.collect(), obsolete: Vec::new() },
+                ServicePlan {
+                    action: Action::Keep,
+                    replicas: replicas.collect(),
+                    obsolete: Vec::new(),
+                    rules,
+                },
             );
         }
         for (name, _) in snapshot.units(&target.application).filter(|(name, _)| is_selected(name.service)) {
@@ -122,7 +138,12 @@ impl Plan {
             let fix = format!("wait for it, or stop it with `corediscover fleet destroy {unit}`");
             return Err(Problem::new(place, "the job of an earlier deployment is still running", fix));
         }
-        let removed = || ServicePlan { action: Action::Remove, replicas: Vec::new(), obsolete: Vec::new() };
+        let removed = || ServicePlan {
+            action: Action::Remove,
+            replicas: Vec::new(),
+            obsolete: Vec::new(),
+            rules: ReplicaRules::default(),
+        };
         self.services.entry(name.service.to_owned()).or_insert_with(removed).obsolete.push(unit);
         Ok(())
     }
@@ -138,102 +159,6 @@ impl Plan {
                 .values()
                 .all(|service| service.action == Action::Keep && service.obsolete.is_empty())
     }
-
-    pub fn groups(&self, target: &Target) -> Vec<Group> {
-        let described = self
-            .services
-            .iter()
-            .filter_map(|(name, part)| Some((part, &target.services.get(name)?.description)));
-        let pinned = described.filter(|(_, description)| description.rules.pinned);
-        homes::groups(pinned.flat_map(|(part, description)| {
-            part.replicas.iter().map(|wanted| (wanted.unit.clone(), description.clone()))
-        }))
-    }
-
-    /// The stores for which [`Plan::place`] needs findings.
-    pub fn unrecorded_stores(&self, target: &Target, snapshot: &Snapshot) -> BTreeSet<Store> {
-        let mut stores = BTreeSet::new();
-        for group in self.groups(target) {
-            stores.extend(group.unrecorded(snapshot).cloned());
-            if group.recorded_home(snapshot) == Ok(None) {
-                stores.extend(group.inputs);
-            }
-        }
-        stores
-    }
-
-    /// Chooses the machines of the pinned units, and checks that all units fit.
-    pub fn place(
-        &mut self,
-        target: &Target,
-        snapshot: &Snapshot,
-        findings: &Findings,
-    ) -> Result<(), Problem> {
-        let mut trial = Trial::new(&snapshot.overview, &snapshot.files);
-        self.services.values().flat_map(|service| &service.obsolete).for_each(|name| trial.destroy(name));
-        let groups =
-            self.groups(target).into_iter().map(|group| Ok((group.home(snapshot, findings)?, group)));
-        let mut groups = groups.collect::<Result<Vec<_>, Problem>>()?;
-        // The groups without a choice come first.
-        groups.sort_by_key(|(home, _)| home.is_none());
-        let mut homes = BTreeMap::new();
-        for (home, group) in groups {
-            let home = home.or_else(|| group.new_home(snapshot, findings, &trial));
-            for (unit, _) in &group.members {
-                trial.launch(unit, home.as_deref());
-                homes.insert(unit.name.clone(), home.clone());
-            }
-            let Some(home) = home else {
-                group.refuse_outdated(findings, snapshot.overview.machines.keys())?;
-                let names: Vec<&str> = group.members.iter().map(|(unit, _)| unit.name.as_str()).collect();
-                let together =
-                    || (names[0], "no machine has room for all services that share its data".to_owned());
-                return Err(misfit(trial.misfit(&names).unwrap_or_else(together)));
-            };
-            group.refuse_outdated(findings, std::iter::once(&home))?;
-            self.add_anchors(&target.application, &group, &home, snapshot);
-            self.homes.push((home, group));
-        }
-        for part in self.services.values_mut() {
-            for wanted in &mut part.replicas {
-                wanted.home = homes.get(&wanted.unit.name).cloned().flatten();
-                let pin = snapshot.overview.pins.get(&wanted.unit.name).map(|pin| &pin.node);
-                if wanted.is_stored && wanted.home.is_some() && pin != wanted.home.as_ref() {
-                    (wanted.is_stored, part.action) = (false, Action::Update);
-                }
-                if wanted.home.is_none() && !wanted.is_stored {
-                    trial.launch(&wanted.unit, None);
-                }
-            }
-        }
-        let names: Vec<&str> = self.wanted().map(|wanted| wanted.unit.name.as_str()).collect();
-        trial.misfit(&names).map(misfit).map_or(Ok(()), Err)
-    }
-
-    fn add_anchors(&mut self, application: &str, group: &Group, home: &str, snapshot: &Snapshot) {
-        for store in &group.stores {
-            let (name, text) = unit::anchor(application, store, group.is_external(store));
-            let is_pinned = snapshot
-                .overview
-                .pins
-                .get(&name)
-                .is_some_and(|pin| pin.node == home && pin.problem.is_none());
-            if !is_pinned || snapshot.trusted_text(&name) != Some(&text) {
-                self.inactive.push(Wanted {
-                    unit: unsigned(name, text),
-                    home: Some(home.to_owned()),
-                    is_stored: false,
-                });
-            }
-        }
-    }
-}
-
-fn misfit((unit, reason): (&str, String)) -> Problem {
-    let service = UnitName::parse(unit).map_or(unit, |name| name.service);
-    let fix = "change its constraints, replicas, host ports or memory reservation, or add a machine. \
-               A service with data stays on its machine until `corediscover app move`";
-    Problem::new(format!("services.{service}"), reason, fix)
 }
 
 fn instances(name: &str, Service { state, description, .. }: &Service, revision: &Revision) -> Vec<String> {

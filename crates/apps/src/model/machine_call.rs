@@ -1,0 +1,48 @@
+//! The calls of `app call` on one machine. This JSON is exchanged between releases.
+//!
+//! Standard input has one line with a [`Call`], and then its payload. Release 0.4 lacks the command.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::adoption::ComposeContainer;
+use super::changes::Contents;
+use super::resources::Resource;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all_fields = "PascalCase")]
+pub enum Call {
+    /// Returns [`Reply::contents`].
+    ReadContents { units: Vec<String> },
+    /// Returns [`Reply::resources`].
+    FindResources { resources: BTreeSet<Resource> },
+    /// Returns [`Reply::containers`] and [`Reply::has_waiting_proxy`].
+    FindProject { project: String },
+    /// Stops containers of Compose, and keeps Docker from starting them again.
+    StopProject { project: String, containers: Vec<String> },
+    /// Starts a proxy that has waited for the ports of those containers.
+    ReleaseProxy { project: String },
+    /// Undoes the two calls above.
+    RestoreProject { project: String },
+    /// Records the bundles of each version that has all of them, and returns [`Reply::missing_bundles`].
+    LinkBundles { application: String, versions: BundlesByVersion },
+    /// The payload is the archive.
+    StoreBundle { application: String, id: String },
+    /// Deletes the bundles that none of these versions has.
+    KeepBundles { application: String, versions: BTreeSet<String> },
+}
+
+/// The ids of the bundles, by the digest of their version's attachments.
+pub type BundlesByVersion = BTreeMap<String, BTreeSet<String>>;
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Reply {
+    /// By the name of each unit that is installed.
+    pub contents: BTreeMap<String, Contents>,
+    pub resources: BTreeSet<Resource>,
+    pub containers: Vec<ComposeContainer>,
+    pub has_waiting_proxy: bool,
+    pub missing_bundles: BTreeSet<String>,
+}

@@ -1,0 +1,200 @@
+//! Prints a revision's plan, its warnings and its result.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use corediscover_catalog::acme::HostName;
+use corediscover_host::console::{EXIT_FAILED, EXIT_SUCCESS};
+use serde::Serialize;
+
+use super::containers::{self, Placed};
+use super::remote::Remote;
+use super::revision::Checked;
+use super::{Reporter, https};
+use crate::model::changes::{self, Contents};
+use crate::model::data::{ChangedFile, FirstContent};
+use crate::model::exposure::Exposure;
+use crate::model::machine_call::Call;
+use crate::model::plan::Action;
+use crate::model::plan_summary::PlanSummary;
+use crate::model::record::Outcome;
+use crate::model::summary::ReplicaRow;
+
+/// The JSON of a deployment that has been applied.
+#[derive(Serialize)]
+struct Document<'a> {
+    application: &'a str,
+    revision: u64,
+    outcome: Outcome,
+    error: Option<&'a str>,
+    https: BTreeSet<HostName>,
+    #[serde(flatten)]
+    summary: &'a PlanSummary,
+    replicas: Vec<ReplicaRow>,
+}
+
+impl Checked {
+    pub(super) fn summary(&self, remote: &Remote<'_>) -> PlanSummary {
+        PlanSummary::new(&self.plan, &self.request.target, &self.changes(remote), &self.claims)
+    }
+
+    /// The differences of each service that gets a new version.
+    fn changes(&self, remote: &Remote<'_>) -> BTreeMap<String, Vec<String>> {
+        let (request, installed) = (&self.request, self.installed_contents(remote));
+        let adopted = request.adoption.iter().flat_map(|takeover| &takeover.adoption.containers);
+        let mut all = BTreeMap::new();
+        for (name, new) in
+            request.target.services.iter().filter(|(name, _)| self.plan.services.contains_key(*name))
+        {
+            let (contents, container) =
+                (request.contents.get(name), adopted.clone().find(|one| one.service == *name));
+            if let Some((container, contents)) = container.zip(contents) {
+                all.insert(name.clone(), changes::of_adoption(container, &new.description, contents));
+            } else if let Some(old) =
+                self.before.services.get(name).filter(|old| old.state.version != new.state.version)
+            {
+                let mut found = changes::of_units(&old.description, &new.description);
+                let compared = installed.get(name).zip(contents);
+                found.extend(compared.into_iter().flat_map(|(old, new)| changes::of_contents(old, new)));
+                let rest = if compared.is_some() {
+                    "restart or stop settings, or the release"
+                } else {
+                    "variables, files or settings"
+                };
+                found.extend(found.is_empty().then(|| rest.to_owned()));
+                all.insert(name.clone(), found);
+            }
+        }
+        all
+    }
+
+    /// The contents of the running versions that are replaced, by service. Only a machine may read them.
+    fn installed_contents(&self, remote: &Remote<'_>) -> BTreeMap<String, Contents> {
+        let mut services = BTreeMap::new();
+        for (name, _) in self.snapshot.replicas(self.application()) {
+            let is_updated =
+                self.plan.services.get(name.service).is_some_and(|part| part.action == Action::Update);
+            let version = self.before.services.get(name.service).map(|old| old.state.version.clone());
+            if is_updated
+                && self.request.contents.contains_key(name.service)
+                && self.snapshot.version_of(&name) == version
+            {
+                services.insert(name.unit(), name.service);
+            }
+        }
+        let mut contents = BTreeMap::new();
+        for Placed { host, mut units, .. } in containers::placed(remote, self.application(), &self.snapshot) {
+            units.retain(|unit| services.get(unit).is_some_and(|service| !contents.contains_key(*service)));
+            // The plan works without these details.
+            if !units.is_empty()
+                && let Ok(Some(reply)) = host.call(&Call::ReadContents { units }, &[])
+            {
+                let known = reply
+                    .contents
+                    .into_iter()
+                    .filter_map(|(unit, found)| Some(((*services.get(&unit)?).to_owned(), found)));
+                contents.extend(known);
+            }
+        }
+        contents
+    }
+
+    /// Prints the facts about data and machines that the plan's tables do not show.
+    pub(super) fn warn(&self, remote: &Remote<'_>, reporter: &mut Reporter<'_>) {
+        self.warnings.iter().chain(&self.plan.warnings).for_each(|warning| reporter.console.note(warning));
+        for (service, problem) in &self.plan.unavailable {
+            reporter.console.note(&format!(
+                "WARNING: {service} is left as it is: {}\nhint: {}",
+                problem.reason, problem.fix
+            ));
+        }
+        let is_replaced = |unit: &String| {
+            self.plan.services.values().any(|part| part.obsolete.contains(unit))
+                || self.plan.wanted().any(|wanted| !wanted.is_stored && wanted.unit.name == *unit)
+        };
+        let is_inherited = |file: &ChangedFile| {
+            let mut contents = self.claims.iter().filter_map(|claim| claim.first_content.as_ref());
+            contents.any(|content| matches!(content, FirstContent::Changed(other) if other == file))
+        };
+        if self.snapshot.replicas(self.application()).any(|(name, _)| is_replaced(&name.unit())) {
+            let is_affected = |file: &ChangedFile| is_replaced(&file.unit) && !is_inherited(file);
+            containers::warn_about_changed_files(
+                remote,
+                self.application(),
+                &self.snapshot,
+                is_affected,
+                reporter.console,
+            );
+        }
+    }
+
+    /// `error` is the cause of a failure that has been reported.
+    pub(super) fn report(
+        &self,
+        remote: &Remote<'_>,
+        summary: &PlanSummary,
+        is_settled: bool,
+        error: Option<&str>,
+        reporter: &mut Reporter<'_>,
+    ) -> anyhow::Result<u8> {
+        self.warn_about_proxies(remote, reporter);
+        let https = if error.is_none() {
+            https::secure(remote, &self.request.target, reporter)
+        } else {
+            BTreeSet::new()
+        };
+        let mut endpoints = self.endpoints(remote).concat();
+        for name in &https {
+            endpoints = endpoints.replace(&format!("http://{name}/"), &format!("https://{name}/"));
+        }
+        let (application, revision) = (self.application(), self.revision.number);
+        let replicas = ReplicaRow::all(application, &self.snapshot);
+        let troubles: Vec<String> = replicas.iter().filter_map(|row| row.trouble(application)).collect();
+        troubles.iter().filter(|_| error.is_none()).for_each(|trouble| reporter.console.note(trouble));
+        let state = match troubles[..] {
+            [] if is_settled => "up to date",
+            [] => "healthy",
+            _ => "not fully healthy",
+        };
+        let text = format!("{application} is {state}, at revision {revision}.\n{endpoints}");
+        let has_failed_repair = error.is_some() && self.revision.outcome == Outcome::Succeeded;
+        let outcome = if has_failed_repair { Outcome::Failed } else { self.revision.outcome };
+        let document = Document { application, revision, outcome, error, https, summary, replicas };
+        reporter.result(&document, if error.is_some() { "" } else { &text })?;
+        Ok(if error.is_some() { EXIT_FAILED } else { EXIT_SUCCESS })
+    }
+
+    fn warn_about_proxies(&self, remote: &Remote<'_>, reporter: &mut Reporter<'_>) {
+        let services = self.request.target.services.values();
+        if services.flat_map(|service| &service.description.exposures).all(Exposure::is_host) {
+            return;
+        }
+        // The state of each proxy is that from before the adoption.
+        let adopted = self.request.adoption.as_ref().map(|takeover| &takeover.adoption.node);
+        for (node, machine) in remote.nodes(&self.snapshot.overview) {
+            if machine.runs_proxy() == Some(false) && adopted != Some(&node) {
+                reporter.console.note(&format!(
+                    "WARNING: the proxy is not running on {node}, so the routes and ports do not work there. \
+                     Run `corediscover doctor` on that machine"
+                ));
+            }
+        }
+    }
+
+    /// One line for each URL and port.
+    fn endpoints(&self, remote: &Remote<'_>) -> Vec<String> {
+        let address = remote
+            .nodes(&self.snapshot.overview)
+            .values()
+            .next()
+            .map(|machine| machine.ip())
+            .unwrap_or_default();
+        let host = &if address.contains(':') { format!("[{address}]") } else { address };
+        let lines = self.revision.services.iter().flat_map(|(name, state)| {
+            state
+                .endpoints
+                .iter()
+                .map(move |endpoint| format!("  {name}: {}\n", endpoint.replace("ANY-MACHINE", host)))
+        });
+        lines.collect()
+    }
+}
