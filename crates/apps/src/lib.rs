@@ -10,7 +10,8 @@
 //!
 //! # A deployment
 //!
-//! `docker compose config` → `model::translate` → one unit file for each service → `model::plan` chooses the replicas
+//! `docker compose config` → the structs of `model::compose` → `model::local` decides about each local path →
+//! `model::translate` → one unit file for each service → `model::plan` chooses the replicas
 //! and the machines of their data → images are built, pushed or resolved → all units are signed → the lease →
 //! `model::rollout` starts and stops replicas, and the same code undoes a failed deployment.
 //!
@@ -22,6 +23,8 @@
 //! | a replica | a copy of that unit, named `…@VERSION-NUMBER.service`, or `…@NUMBER.service` if it is updated in place |
 //! | the machine of a volume | the pin of the inactive unit `app-data.APP@DIGEST.service`, which outlives the services; the pin even outlives `app rm --volumes` |
 //! | the identity and generation of a volume | the scheduler's guard on that machine |
+//! | the choices about local paths, and the places of adopted data | the units of the versions, and those of the volumes' machines |
+//! | the files that were last synced into a directory | a manifest on its machine, outside the directory |
 //! | revisions, finished jobs and the lease | the KV entry `corediscover/apps/APP`, which has no secrets |
 //!
 //! # Design decisions
@@ -30,6 +33,9 @@
 //! - The KV entry changes many times in a deployment, so it is not signed. It can only select among signed versions.
 //!   Images, mounts and the volumes to delete always come from units whose signatures were verified.
 //! - The units are the truth. If the KV entry disagrees with them, a command first records what runs (`model/running.rs`).
+//! - Every user of a machine can read a unit, so it has no plain digest of a file or a variable. To name the changes, a plan
+//!   reads the attachments of a running replica from its machine.
+//! - An adoption keeps Compose's containers and networks, so undoing it only has to start them.
 //! - The lease uses compare-and-swap instead of a session, which would end with the machine that relays the requests.
 //! - Containers are created through the API, because neither a command line nor an environment file can hold every value.
 //!
@@ -42,7 +48,7 @@
 //!
 //! # Adding a Compose key
 //!
-//! Add a row to `model/keys.rs`, translate the key in `model/translate`, add it to `tests/fixtures/apps-1/keys.yaml`,
+//! Add a field to `model/compose` and a row to `model/keys.rs`, translate the key in `model/translate`, add it to `tests/fixtures/apps-1/keys.yaml`,
 //! and run `make regenerate`.
 
 /// Whether the model test has injected this fault, to check that it detects the fault. It is false in other builds.

@@ -1,16 +1,14 @@
 //! `app scale`, `rollback`, `restart` and `move`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use corediscover_catalog::schedule::application::UnitName;
 use corediscover_catalog::schedule::rows::Phase;
 use corediscover_fleet::commands::scheduled::{MoveRequest, move_unit};
 use corediscover_host::console::{Console, EXIT_SUCCESS};
 use corediscover_host::hint::{causes, fault};
 use corediscover_scheduler::model::progress::{Progress, progress};
-use corediscover_scheduler::operations::interruption::Interruption;
 use corediscover_scheduler::operations::sealing::Sealer;
 
 use super::connection::Connection;
@@ -19,10 +17,9 @@ use super::remote::Remote;
 use super::revision::Request;
 use super::ssh::connect;
 use super::stored_record::StoredRecord;
-use super::submission::{Signed, destroy, update_anchors};
+use super::submission::{Signed, destroy};
 use super::{Access, Reporter, UNCHANGED, diagnosis, refusal};
 use crate::model::REPLICAS_MAX;
-use crate::model::pinning::{self, Member};
 use crate::model::record::{Outcome, ROLLBACK, Record};
 use crate::model::restart::{self, Restart};
 use crate::model::rollout::Rollout;
@@ -62,10 +59,10 @@ impl Control<'_> {
         reporter: &mut Reporter<'_>,
     ) -> anyhow::Result<u8> {
         let session = connect(self.access, reporter.console)?;
-        let move_data = |unit: &str, console: &mut dyn Console| {
+        let move_data = |unit: &str, request: &MoveRequest, console: &mut dyn Console| {
             move_unit(&self.access.machines, unit, request, self.timeout, console)
         };
-        self.through(&session).move_service(service, index, move_data, reporter)
+        self.through(&session).move_service(service, index, request, move_data, reporter)
     }
 }
 
@@ -150,53 +147,6 @@ impl Controller<'_> {
         })
     }
 
-    /// `move_data` runs `fleet move` for a unit.
-    pub(super) fn move_service(
-        &self,
-        service: &str,
-        index: u32,
-        move_data: impl Fn(&str, &mut dyn Console) -> anyhow::Result<u8>,
-        reporter: &mut Reporter<'_>,
-    ) -> anyhow::Result<u8> {
-        let remote = Remote::new(self.connection)?;
-        let mut stored = StoredRecord::read_idle(&remote, self.application, reporter.console)?;
-        let snapshot = remote.existing(self.application, &[service.to_owned()])?;
-        let found = snapshot.replicas(self.application).find(|(name, description)| {
-            name.service == service
-                && description.rules.pinned
-                && name.replica().is_some_and(|(_, number)| number == index)
-        });
-        let (name, description) = found.ok_or_else(|| {
-            let advice = "the scheduler places services without data. To choose their machines, set `deploy.placement.constraints`";
-            fault(format!("{service} has no pinned replica with the number {index}"), advice)
-        })?;
-        // An anchor moves with the replica only if both are pinned to the same machine.
-        update_anchors(&remote, self.application, &snapshot)?;
-        let mut unit = name.unit();
-        let mut attempted = BTreeSet::new();
-        let code = loop {
-            let code = move_data(&unit, reporter.console)?;
-            let after = remote.snapshot(self.application)?;
-            update_anchors(&remote, self.application, &after)?;
-            attempted.insert(unit);
-            match straggler(&after, &name, &attempted).filter(|_| code == EXIT_SUCCESS) {
-                Some(next) => unit = next,
-                None => break code,
-            }
-        };
-        if code != EXIT_SUCCESS || snapshot.overview.is_image_lost(&description.image.reference) {
-            return Ok(code);
-        }
-        let (mut rollout, begin) =
-            (Rollout::wait_for(&name.unit(), self.timeout), remote.process.timestamp().as_second());
-        let mut driver =
-            Driver { remote: &remote, stored: &mut stored, interruption: &Interruption::default(), reporter };
-        if let Some(failure) = driver.run(&mut rollout, &Signed::default())? {
-            return Err(diagnosis::explain(&remote, &failure, begin));
-        }
-        Ok(EXIT_SUCCESS)
-    }
-
     pub(super) fn restart(&self, services: &[String], reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
         let remote = &Remote::new(self.connection)?;
         let mut stored = StoredRecord::read_idle(remote, self.application, reporter.console)?;
@@ -232,20 +182,6 @@ impl Controller<'_> {
         })?;
         failure.map_or(Ok(EXIT_SUCCESS), Err)
     }
-}
-
-/// A replica that has to be on the machine of `moved`, and is not. A move only takes along the units that share its data.
-fn straggler(snapshot: &Snapshot, moved: &UnitName<'_>, attempted: &BTreeSet<String>) -> Option<String> {
-    let node = |unit: &str| snapshot.overview.pins.get(unit).map(|pin| &pin.node);
-    let pinned = snapshot.replicas(moved.application).filter(|(_, description)| description.rules.pinned);
-    let members = pinned.map(|(name, description)| Member {
-        unit: snapshot.files[&name.unit()].clone(),
-        description: description.clone(),
-    });
-    let (moved, groups) = (moved.unit(), pinning::groups(members));
-    let names =
-        groups.iter().map(pinning::Group::unit_names).find(|names| names.contains(&moved.as_str()))?;
-    names.into_iter().find(|unit| !attempted.contains(*unit) && node(unit) != node(&moved)).map(str::to_owned)
 }
 
 /// A restart has never needed a signing key, so without one it continues without stand-ins.

@@ -15,6 +15,7 @@ mod https;
 mod images;
 pub mod inspect;
 mod process;
+mod relocation;
 mod remote;
 pub mod removal;
 mod report;

@@ -20,6 +20,7 @@ fn named_service_changes_and_the_others_keep_their_versions() {
     assert_eq!(cluster.history(), ["deploy: succeeded", "deploy web: succeeded"]);
 
     cluster.run(&SECOND.deploy()).assert_success().assert_prints("migrate has finished");
+    cluster.wait(Duration::from_secs(5));
     SECOND.assert_runs_on(&cluster);
 }
 

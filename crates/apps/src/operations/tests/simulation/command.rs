@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use corediscover_fleet::commands::scheduled::MoveRequest;
 use corediscover_host::console::Console;
 use corediscover_scheduler::model::relocation::NamedData;
 use corediscover_scheduler::operations::relocation::Mover;
@@ -81,16 +82,23 @@ impl Command {
             }
             Self::Restart { service } => controller.restart(&[service.to_owned()], reporter),
             Self::Move { service, kind } => {
-                let move_data = |unit: &str, output: &mut dyn Console| {
+                let move_unit = |unit: &str, request: &MoveRequest, output: &mut dyn Console| {
                     let (cluster, hosts) = (&connection.cluster(), &mut MemoryHosts::new(terminal));
                     let mut mover = Mover { cluster, hosts, wait: TIMEOUT, output };
-                    match kind {
-                        MoveKind::WithData(node) => mover.move_unit(unit, node, &NamedData::default()),
-                        MoveKind::WithoutData(node) => mover.move_without_data(unit, node),
-                        MoveKind::Cancel => mover.cancel(unit),
+                    match request {
+                        MoveRequest::WithData { host, named } => mover.move_unit(unit, host, named),
+                        MoveRequest::WithoutData { host } => mover.move_without_data(unit, host),
+                        MoveRequest::Cancel => mover.cancel(unit),
                     }
                 };
-                controller.move_service(service, 1, move_data, reporter)
+                let request = match kind {
+                    MoveKind::WithData(node) => {
+                        MoveRequest::WithData { host: node.to_owned(), named: NamedData::default() }
+                    }
+                    MoveKind::WithoutData(node) => MoveRequest::WithoutData { host: node.to_owned() },
+                    MoveKind::Cancel => MoveRequest::Cancel,
+                };
+                controller.move_service(service, 1, &request, move_unit, reporter)
             }
             Self::Remove => remove(connection, application, false, TIMEOUT, reporter),
             Self::RemoveWithVolumes => remove(connection, application, true, TIMEOUT, reporter),
