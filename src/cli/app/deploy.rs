@@ -21,7 +21,7 @@ pub(crate) struct Args {
     #[arg(long)]
     dry_run: bool,
     /// Take over the project that Compose runs on one of the machines, with its data.
-    #[arg(long, conflicts_with_all = ["services", "data", "upload", "without_data"])]
+    #[arg(long, conflicts_with_all = ["services", "data", "upload"])]
     adopt: bool,
     /// Print the result as JSON, and the progress to standard error.
     #[arg(long)]

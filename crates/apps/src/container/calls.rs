@@ -11,9 +11,10 @@ use bollard::Docker;
 use corediscover_catalog::schedule::attachments::{BYTES_MAX, DIRECTORY};
 use corediscover_host::bounded;
 use corediscover_host::files::read_at_most;
+use corediscover_scheduler::run_files;
 
 use super::data_directory::close_data_directory;
-use super::{bundles, compose_project, connect, parse, read_file};
+use super::{bundles, compose_project, connect, parse, read_file, sync};
 use crate::model::changes::Contents;
 use crate::model::hex_digest;
 use crate::model::local::SENT_BYTES_MAX;
@@ -39,6 +40,19 @@ pub async fn call(input: impl io::Read) -> anyhow::Result<Reply> {
         Call::ReadContents { units } => {
             reply.contents =
                 units.into_iter().filter_map(|unit| Some((unit.clone(), contents(&unit).ok()?))).collect();
+        }
+        Call::FinishSync { application, units } => {
+            // A unit that is not running may be waiting for its data.
+            for unit in units
+                .iter()
+                .filter(|unit| run_files::read_status(unit).is_some_and(|status| status.run.is_some()))
+            {
+                let name = parse(unit)?;
+                let mut file = read_file(&name)?;
+                file.resolve(&name);
+                sync::sync_all(&name, &file)?;
+            }
+            reply.warnings = sync::take_warnings(checked(&application)?)?;
         }
         Call::FindResources { resources } => reply.resources = find(resources).await?,
         Call::FindProject { project } => {

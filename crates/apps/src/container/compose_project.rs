@@ -14,13 +14,16 @@ use bollard::query_parameters::{ListContainersOptions, ListNetworksOptions};
 use corediscover_catalog::network::DOCKER_LABEL;
 use corediscover_fleet::model::waiting_proxy::{self, DROP_IN};
 use corediscover_host::files::{MODE_PRIVATE, MODE_PUBLIC, read_if_there, remove_if_there, write_atomic};
+use corediscover_host::hint::fault;
 use corediscover_host::program;
 use corediscover_host::versioned::Format;
+use corediscover_scheduler::model::guard::GuardedStores;
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
 use super::data_directory::close_data_directory;
-use super::{NOT_FOUND, has_status};
+use super::stop::writes_to;
+use super::{NOT_FOUND, has_status, sync};
 use crate::model::adoption::{ComposeContainer, ComposeMount};
 use crate::model::changes::variable_digests;
 use crate::model::compose::Volume;
@@ -88,6 +91,30 @@ async fn inspect_all(docker: &Docker, project: &str) -> anyhow::Result<Vec<Conta
     try_join_all(ids.iter().map(|id| docker.inspect_container(id, None)))
         .await
         .context("cannot inspect Compose's containers")
+}
+
+/// Fails while a container that Compose has started for the same project writes to the unit's data.
+pub(super) async fn refuse_second_writer(
+    docker: &Docker,
+    project: &str,
+    stores: &GuardedStores,
+) -> anyhow::Result<()> {
+    if stores.owned.is_empty() {
+        return Ok(());
+    }
+    let filters = Some(label_filter(vec![format!("{COMPOSE_PROJECT}={project}"), COMPOSE_HASH.to_owned()]));
+    let running = docker
+        .list_containers(Some(ListContainersOptions { filters, ..ListContainersOptions::default() }))
+        .await;
+    for container in running.context("cannot list the containers")? {
+        if container.mounts.iter().flatten().any(|mount| writes_to(mount, stores)) {
+            let name = container.names.unwrap_or_default().pop().unwrap_or_default();
+            let reason =
+                format!("Compose's container {} writes to the same data", name.trim_start_matches('/'));
+            return Err(fault(reason, "run `docker compose stop` on this machine"));
+        }
+    }
+    Ok(())
 }
 
 fn name_of(container: &ContainerInspectResponse) -> String {
@@ -237,7 +264,8 @@ pub(super) async fn restore(docker: &Docker, project: &str) -> anyhow::Result<()
         write_atomic(DROP_IN.as_ref(), waiting_proxy::drop_in().as_bytes(), MODE_PUBLIC)?;
         systemctl(&["daemon-reload"]).await?;
     }
-    let (mut failures, mut has_stopped_proxy) = (Vec::new(), false);
+    let mut failures = Vec::from_iter(sync::take_back(project).err().map(|error| format!("{error:#}")));
+    let mut has_stopped_proxy = false;
     for StoppedContainer { id, was_running, restart_policy } in before.containers.into_iter().rev() {
         let mut result = set_restart_policy(docker, &id, restart_policy).await;
         if was_running && result.is_ok() {

@@ -63,6 +63,16 @@ pub(super) async fn kill_if_running(docker: &Docker, container: &str) {
     }
 }
 
+pub(super) fn writes_to(mount: &MountPoint, stores: &GuardedStores) -> bool {
+    let store = mount
+        .name
+        .as_deref()
+        .filter(|name| !name.is_empty())
+        .or(mount.source.as_deref())
+        .and_then(Store::of_source);
+    mount.rw == Some(true) && store.is_some_and(|store| stores.owned.contains(&store))
+}
+
 /// Stops the containers of other units that someone has started by hand on this unit's data. The executor orders only
 /// the starts that it makes itself.
 pub(super) async fn stop_other_writers(
@@ -72,10 +82,6 @@ pub(super) async fn stop_other_writers(
 ) -> anyhow::Result<()> {
     let is_supervised =
         |other: &str| run_files::read_status(other).is_some_and(|status| status.run.is_some());
-    let writes = |mount: &MountPoint| {
-        let store = mount.name.as_deref().or(mount.source.as_deref()).and_then(Store::of_source);
-        mount.rw == Some(true) && store.is_some_and(|store| stores.owned.contains(&store))
-    };
     let others = run_files::units_with_containers().into_iter().filter(|other| other != unit);
     for other in others.filter(|other| !stores.owned.is_empty() && !is_supervised(other)) {
         let name = parse(&other)?.container();
@@ -86,7 +92,10 @@ pub(super) async fn stop_other_writers(
         let container = found.with_context(|| format!("cannot inspect the container {name}"))?;
         let is_running = container.state.is_some_and(|state| state.running == Some(true));
         // Its unit may have started it meanwhile.
-        if is_running && container.mounts.iter().flatten().any(writes) && !is_supervised(&other) {
+        if is_running
+            && container.mounts.iter().flatten().any(|mount| writes_to(mount, stores))
+            && !is_supervised(&other)
+        {
             docker
                 .stop_container(&name, None)
                 .await

@@ -22,6 +22,7 @@ use jiff::Timestamp;
 use nix::sys::signal::Signal;
 use tokio::time::sleep;
 
+use super::compose_project::refuse_second_writer;
 use super::draining::drain;
 use super::output::Attachment;
 use super::stop::{kill_if_running, stop_container, stop_other_writers};
@@ -193,15 +194,14 @@ impl<'a> Supervisor<'a> {
         sent_files::copy_to_disk(&docker, &name, &mut file).await?;
         sources::check_volume_settings(&docker, &file).await?;
         sources::provide_mounts(&docker, &name, &file).await?;
+        refuse_second_writer(&docker, name.application, &self.stores).await?;
         stop_other_writers(&docker, &name.unit(), &self.stores).await?;
         let stores_logs = file.stores_logs();
         // Docker creates the missing sources of mounts, so the container is created only after the guard's check.
         if let Some(container) = existing {
             creation::rejoin_networks(&docker, &name, &container, &file).await?;
         } else {
-            for warning in sync::sync_all(&name, &file)? {
-                self.console.note(&format!("warning: {warning}"));
-            }
+            sync::sync_all(&name, &file)?;
             file.set_label(LABEL, &label);
             creation::create(&docker, &name, file).await?;
         }

@@ -44,23 +44,34 @@ impl Contents {
 
     /// The digest of each sent file or bundle, by its path in the container.
     fn files(&self) -> BTreeMap<String, String> {
-        let (mut files, attachments) = (BTreeMap::new(), format!("{DIRECTORY}/%n/"));
+        let mut files = BTreeMap::new();
         for bind in self.container.binds() {
-            let synced = self.container.synced.iter().find(|synced| synced.destination == bind.source);
-            let source = synced.map_or(bind.source, |synced| &synced.source);
-            if source.starts_with(BUNDLE_DIRECTORY) {
-                files.insert(bind.target.to_owned(), source.to_owned());
-            }
-            let Some(root) = source.strip_prefix(&attachments) else { continue };
-            for (name, digest) in &self.digests {
-                if let Some(rest) =
-                    name.strip_prefix(root).filter(|rest| rest.is_empty() || rest.starts_with('/'))
-                {
-                    files.insert(format!("{}{rest}", bind.target.trim_end_matches('/')), digest.clone());
-                }
-            }
+            let own = self.synced_files(bind.source).unwrap_or_else(|| self.files_in(bind.source));
+            files.extend(
+                own.into_iter()
+                    .map(|(rest, digest)| (format!("{}{rest}", bind.target.trim_end_matches('/')), digest)),
+            );
         }
         files
+    }
+
+    /// The digests of the files that are synced into a directory, by their relative paths.
+    pub fn synced_files(&self, destination: &str) -> Option<BTreeMap<String, String>> {
+        let source = &self.container.synced.iter().find(|synced| synced.destination == destination)?.source;
+        Some(self.files_in(source))
+    }
+
+    /// The digests of the files in a sent path, by the rest of their names.
+    fn files_in(&self, source: &str) -> BTreeMap<String, String> {
+        if source.starts_with(BUNDLE_DIRECTORY) {
+            return [(String::new(), source.to_owned())].into();
+        }
+        let root = source.strip_prefix(&format!("{DIRECTORY}/%n/"));
+        let below = |(name, digest): (&String, &String)| {
+            let rest = name.strip_prefix(root?).filter(|rest| rest.is_empty() || rest.starts_with('/'))?;
+            Some((rest.to_owned(), digest.clone()))
+        };
+        self.digests.iter().filter_map(below).collect()
     }
 
     /// The source of each other mount, by its path in the container.

@@ -14,7 +14,7 @@ use super::adoption::Adoption;
 use super::exposure::{Exposure, MachinePort};
 use super::image::repository;
 use super::machine_facts::MachineFacts;
-use super::plan::Plan;
+use super::plan::{PinnedGroup, Plan};
 use super::snapshot::Snapshot;
 use super::target::Target;
 use super::unit::{Description, Sharing};
@@ -203,6 +203,7 @@ pub fn with_surroundings(
     found: &Surroundings,
 ) -> Vec<Problem> {
     let mut problems = Vec::from_iter(check_networks(target, found).err());
+    problems.extend(check_blocks(plan, &found.topology).err());
     let running = || {
         snapshot
             .all_units()
@@ -257,6 +258,25 @@ pub fn with_surroundings(
         }
     }
     problems
+}
+
+/// Each machine has only one block of addresses in a network.
+fn check_blocks(plan: &Plan, topology: &Topology) -> Result<(), Problem> {
+    let Some(limit) = topology.settings.map(|settings| settings.max_containers()) else { return Ok(()) };
+    let mut counts: BTreeMap<&String, BTreeMap<&String, u32>> = BTreeMap::new();
+    for PinnedGroup { node, group } in &plan.pinned {
+        for network in group.members.iter().flat_map(|member| member.description.networks.keys()) {
+            let count = counts.entry(node).or_default().entry(network).or_default();
+            *count += 1;
+            if *count > limit {
+                let reason =
+                    format!("{node} would have more than {limit} containers in the network {network}");
+                let fix = "use several networks, or fewer pinned services; a lower --network-block-prefix raises the limit";
+                return Err(Problem::new("networks", reason, fix));
+            }
+        }
+    }
+    Ok(())
 }
 
 fn check_networks(

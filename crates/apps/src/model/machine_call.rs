@@ -15,6 +15,8 @@ use super::resources::Resource;
 pub enum Call {
     /// Returns [`Reply::contents`].
     ReadContents { units: Vec<String> },
+    /// Syncs the directories of these units again, and returns [`Reply::warnings`].
+    FinishSync { application: String, units: Vec<String> },
     /// Returns [`Reply::resources`].
     FindResources { resources: BTreeSet<Resource> },
     /// Returns [`Reply::containers`] and [`Reply::has_waiting_proxy`].
@@ -45,4 +47,5 @@ pub struct Reply {
     pub containers: Vec<ComposeContainer>,
     pub has_waiting_proxy: bool,
     pub missing_bundles: BTreeSet<String>,
+    pub warnings: Vec<String>,
 }

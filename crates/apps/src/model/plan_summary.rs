@@ -80,7 +80,7 @@ impl DataRow {
         let mut rows = Vec::new();
         for PinnedGroup { node, group } in &plan.pinned {
             rows.extend(group.stores.iter().map(|store| {
-                let is_synced = !group.remembered(store).sent.is_empty();
+                let is_synced = group.remembered(store).synced().next().is_some();
                 let state = match claims.iter().find(|claim| claim.store == *store && !claim.has_content) {
                     None | Some(Claim { first_content: Some(FirstContent::Changed(_)), .. }) => {
                         DataState::Exists

@@ -3,8 +3,9 @@
 use anyhow::Context as _;
 use corediscover_catalog::schedule::rows::Phase;
 use corediscover_host::hint::fault;
+use corediscover_scheduler::fleetctl::scheduled::is_online;
 
-use super::connection::Host;
+use super::connection::{Host, not_connected};
 use super::containers::{self, Placed};
 use super::driver::Driver;
 use super::remote::Remote;
@@ -32,6 +33,16 @@ pub(super) fn find(
         || snapshot.units(application).any(|(_, version)| !version.adopted_networks.is_empty());
     if has_replicas && !was_adopted && !is_requested {
         return Ok(None);
+    }
+    let (overview, reached) = (&snapshot.overview, remote.nodes(&snapshot.overview));
+    // After a failed adoption or the way back, the machine that has the data may run Compose again.
+    let mut nodes =
+        snapshot.anchors(application).filter_map(|(name, _)| Some(&overview.pins.get(name)?.node));
+    if let Some(node) =
+        nodes.find(|node| !has_replicas && is_online(overview, node) && !reached.contains_key(*node))
+    {
+        return Err(not_connected(node)
+            .context(format!("cannot check whether Compose uses the data of {application}")));
     }
     let mut found = search(remote, application, snapshot)?;
     if found.iter().any(|one| one.running().next().is_some()) {

@@ -24,6 +24,7 @@ mod spares;
 mod ssh;
 mod stored_record;
 mod submission;
+mod synced;
 #[cfg(test)]
 mod tests;
 mod undo;

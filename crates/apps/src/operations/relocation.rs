@@ -1,9 +1,12 @@
 //! `app move`.
 
-use corediscover_catalog::schedule::application::UnitName;
+use std::collections::BTreeSet;
+
+use corediscover_catalog::schedule::application::{UnitName, bundle_receipt};
 use corediscover_fleet::commands::scheduled::MoveRequest;
 use corediscover_host::console::{Console, EXIT_SUCCESS};
 use corediscover_host::hint::fault;
+use corediscover_scheduler::model::attach::seal::digest_of;
 use corediscover_scheduler::operations::interruption::Interruption;
 
 use super::control::Controller;
@@ -13,8 +16,10 @@ use super::stored_record::StoredRecord;
 use super::submission::{Signed, update_anchors};
 use super::{Reporter, diagnosis};
 use crate::model::pinning::{self, Member};
+use crate::model::resources::Resource;
 use crate::model::rollout::Rollout;
 use crate::model::snapshot::Snapshot;
+use crate::model::unit::application_of;
 
 impl Controller<'_> {
     /// `move_unit` runs `fleet move`, which takes along the units that share the unit's data.
@@ -41,6 +46,9 @@ impl Controller<'_> {
         // An anchor moves with the replica only if both are pinned to the same machine.
         update_anchors(&remote, self.application, &snapshot)?;
         let (members, mut after) = (moving_order(&snapshot, &name), snapshot.clone());
+        if let MoveRequest::WithData { host, .. } | MoveRequest::WithoutData { host } = request {
+            check_target(&remote, &snapshot, &members, host, reporter.console)?;
+        }
         for (position, Member { unit, description }) in members.iter().enumerate() {
             let node = |unit: &str| after.overview.pins.get(unit).map(|pin| &pin.node);
             if position > 0
@@ -75,6 +83,46 @@ impl Controller<'_> {
     }
 }
 
+/// The services would stop, and then find that they cannot start on the target.
+fn check_target(
+    remote: &Remote<'_>,
+    snapshot: &Snapshot,
+    members: &[Member],
+    host: &str,
+    console: &mut dyn Console,
+) -> anyhow::Result<()> {
+    let nodes = remote.nodes(&snapshot.overview);
+    let target =
+        nodes.iter().find(|(node, machine)| [node.as_str(), machine.name(), &machine.ip()].contains(&host));
+    // The move itself reports an unknown machine.
+    let Some((target, _)) = target else { return Ok(()) };
+    let receipt = |Member { unit, description }: &Member| {
+        let digest = digest_of(&unit.text).filter(|_| description.has_bundles)?;
+        Some(Resource::Path(bundle_receipt(application_of(&unit.name)?, &digest)))
+    };
+    let receipts: BTreeSet<Resource> = members.iter().filter_map(receipt).collect();
+    let needed: BTreeSet<Resource> =
+        members.iter().flat_map(|member| Resource::all_of(&member.description)).collect();
+    let locations = remote.locations(&snapshot.overview, &receipts | &needed)?;
+    if locations.missing_on(target, &receipts).next().is_some() {
+        return Err(fault(
+            format!("nothing was moved, because {target} lacks the application's files"),
+            "first run `corediscover deploy`",
+        ));
+    }
+    for resource in locations.missing_on(target, &needed) {
+        let reason = format!("{target} lacks {resource}, which the service uses");
+        if matches!(resource, Resource::Network(_)) {
+            return Err(fault(
+                format!("nothing was moved, because {reason}"),
+                "create it there with `docker network create`",
+            ));
+        }
+        console.note(&format!("WARNING: {reason}. The move copies only the data that is written"));
+    }
+    Ok(())
+}
+
 /// The replicas that have to stay on one machine with `named`. Those with data come first.
 fn moving_order(snapshot: &Snapshot, named: &UnitName<'_>) -> Vec<Member> {
     let pinned = snapshot.replicas(named.application).filter(|(_, description)| description.rules.pinned);
@@ -86,10 +134,6 @@ fn moving_order(snapshot: &Snapshot, named: &UnitName<'_>) -> Vec<Member> {
     let group =
         pinning::groups(members).into_iter().find(|group| group.unit_names().contains(&named.as_str()));
     let mut members = group.unwrap_or_default().members;
-    // Without a colocation, the move of the named replica takes along all the others.
-    if members.iter().all(|member| member.description.colocations.is_empty()) {
-        members.retain(|member| member.unit.name == named);
-    }
     members.sort_by_key(|Member { unit, description }| {
         (snapshot.overview.transfer_of(&unit.name).is_none(), description.is_stateless, unit.name != named)
     });

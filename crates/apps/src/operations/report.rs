@@ -39,7 +39,11 @@ impl Checked {
 
     /// The differences of each service that gets a new version.
     fn changes(&self, remote: &Remote<'_>) -> BTreeMap<String, Vec<String>> {
-        let (request, installed) = (&self.request, self.installed_contents(remote));
+        let request = &self.request;
+        let installed = self.installed_contents(remote, |service| {
+            request.contents.contains_key(service)
+                && self.plan.services.get(service).is_some_and(|part| part.action == Action::Update)
+        });
         let adopted = request.adoption.iter().flat_map(|takeover| &takeover.adoption.containers);
         let mut all = BTreeMap::new();
         for (name, new) in
@@ -67,16 +71,18 @@ impl Checked {
         all
     }
 
-    /// The contents of the running versions that are replaced, by service. Only a machine may read them.
-    fn installed_contents(&self, remote: &Remote<'_>) -> BTreeMap<String, Contents> {
+    /// The contents of the running versions of some services, by service. Only a machine may read them.
+    pub(super) fn installed_contents(
+        &self,
+        remote: &Remote<'_>,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> BTreeMap<String, Contents> {
         let mut services = BTreeMap::new();
-        for (name, _) in self.snapshot.replicas(self.application()) {
-            let is_updated =
-                self.plan.services.get(name.service).is_some_and(|part| part.action == Action::Update);
-            let version = self.before.services.get(name.service).map(|old| old.state.version.clone());
-            if is_updated
-                && self.request.contents.contains_key(name.service)
-                && self.snapshot.version_of(&name) == version
+        for (name, _) in
+            self.snapshot.replicas(self.application()).filter(|(name, _)| is_wanted(name.service))
+        {
+            if self.snapshot.version_of(&name)
+                == self.before.services.get(name.service).map(|old| old.state.version.clone())
             {
                 services.insert(name.unit(), name.service);
             }

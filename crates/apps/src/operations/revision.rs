@@ -208,7 +208,10 @@ impl Checked {
             error = result?;
             // The result is on record, and an error here would make the operator repeat a command that has succeeded.
             match remote.snapshot(self.application()) {
-                Ok(snapshot) => self.snapshot = snapshot,
+                Ok(snapshot) => {
+                    self.snapshot = snapshot;
+                    self.finish_sync(remote, reporter.console);
+                }
                 Err(cause) => {
                     let (outcome, cause) = (self.revision.outcome.word(), hint::causes(&cause));
                     reporter.console.note(&format!(

@@ -127,7 +127,8 @@ impl<'a> Compose<'a> {
             )
         });
         let ((json, warnings), probed) = (json?, probed?);
-        warnings.lines().for_each(|line| output.note(&format!("note: Compose: {}", message_of(line))));
+        let warnings: BTreeSet<String> = warnings.lines().map(message_of).collect();
+        warnings.iter().for_each(|warning| output.note(&format!("note: Compose: {warning}")));
         let (options, directory) = self.locate(&probed);
         // Without path resolution, Compose finds an `env_file` only from the project's directory.
         let there = Compose {

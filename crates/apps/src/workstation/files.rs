@@ -87,8 +87,12 @@ fn list(path: &Path, follows_links: bool) -> Tree {
         Walk { root: path.canonicalize().unwrap_or(path.to_owned()), follows_links, tree: Tree::default() };
     if root.is_directory() {
         walk.add_tracked();
+        let owner = root.owner.user;
         walk.tree.entries.insert(ROOT.to_owned(), root);
         walk.add_all();
+        for entry in walk.tree.entries.values_mut() {
+            entry.has_own_owner = ![0, owner].contains(&entry.owner.user);
+        }
         walk.find_loose_texts();
     } else {
         // A small file is sent whether or not git tracks it.
@@ -160,9 +164,7 @@ impl Walk {
             return;
         }
         let is_small = |entry: &Entry| matches!(entry.kind, EntryKind::File { bytes, .. } if bytes <= LOOSE_TEXT_BYTES_MAX);
-        let files = self.tree.entries.iter_mut().filter(|(name, entry)| {
-            !entry.is_tracked && is_small(entry) && name.split('/').all(|part| part != ".git")
-        });
+        let files = self.tree.entries.iter_mut().filter(|(_, entry)| !entry.is_tracked && is_small(entry));
         for (name, entry) in files.take(EXAMINED_FILES_MAX) {
             let content = read_at_most(&self.root.join(name), LOOSE_TEXT_BYTES_MAX).ok().flatten();
             entry.is_loose_text =
@@ -176,6 +178,10 @@ impl Walk {
                 .file_name()
                 .into_string()
                 .map_err(|_| io::Error::other("a name in it is not UTF-8"))?;
+            // It has the history and perhaps a token, and it changes with every `git status`.
+            if name == ".git" {
+                continue;
+            }
             let name = if directory == ROOT { name } else { format!("{directory}/{name}") };
             let Some(entry) = self.add(&name) else {
                 pending.clear();

@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 
-use super::{Manifest, SyncedDirectory, remove_unchanged, sync};
+use super::{Manifest, SyncedDirectory, remove_added, remove_unchanged, sync};
 
 struct Machine(tempfile::TempDir);
 
@@ -34,8 +34,12 @@ impl Machine {
         let [source, destination] = ["sent", "data"].map(|name| self.path(name).to_str().unwrap().to_owned());
         let names = files.iter().filter_map(|file| file.split('=').next());
         let untracked = names.filter(|name| name.starts_with("local")).map(str::to_owned).collect();
-        sync(&SyncedDirectory { source, destination, untracked }, &self.path("manifest"), &self.path("kept"))
-            .unwrap()
+        let (directory, path) = (SyncedDirectory { source, destination, untracked }, self.path("manifest"));
+        sync(&directory, &path, &self.path("kept")).unwrap();
+        let mut manifest = Manifest::read(&path).unwrap().unwrap();
+        let warnings = std::mem::take(&mut manifest.warnings);
+        manifest.write(&path).unwrap();
+        warnings
     }
 
     fn read<const N: usize>(&self, names: [&str; N]) -> [String; N] {
@@ -95,6 +99,24 @@ fn untracked_file_is_never_deleted_and_yields_to_the_container() {
             .contains("local-state differs")
     );
     assert_eq!(machine.read(["data/local-settings", "data/local-state"]), ["2", "container"]);
+}
+
+#[test]
+fn database_that_git_tracks_is_never_replaced_once_it_has_changed() {
+    let machine = Machine::new();
+    machine.deploy(&["db=\0seed"]);
+    machine.write("data/db=\0orders");
+    assert!(machine.deploy(&["db=\0test run"])[0].contains("stays as it is"));
+    assert_eq!(machine.read(["data/db"]), ["\0orders"]);
+}
+
+#[test]
+fn failed_adoption_leaves_only_the_servers_files() {
+    let machine = Machine::new();
+    machine.write("data/same=1");
+    machine.deploy(&["same=1", "conf/broken=1"]);
+    remove_added(&machine.path("manifest")).unwrap();
+    assert_eq!(machine.read(["data/same", "data/conf/broken"]), ["1", "missing"]);
 }
 
 #[test]

@@ -106,10 +106,14 @@ impl<'a> Decider<'a> {
         };
         let choice = self.circumstances.choices.get(&shown).copied();
         let choice = choice.or_else(for_adoption).or_else(|| self.stored_choice(&shown, &on_machine));
+        let was_empty = choice == Some(Choice::Empty);
+        // A directory such as `./dags` is often empty at first, and gets its files later.
+        let has_configuration = was_empty && !self.trees[path].is_empty() && self.is_configuration(path);
+        let choice = if has_configuration { Some(Choice::Configuration) } else { choice };
         let is_adopted = on_machine != default_place;
         let mut local = LocalPath { shown, choice, on_machine, is_adopted, ..LocalPath::default() };
         local.treatment = match choice {
-            Some(choice) => self.treatment(path, choice, is_adopted || origin.is_some()),
+            Some(choice) => self.treatment(path, choice, is_adopted || was_empty || origin.is_some()),
             None => self.by_content(path, &mut local),
         };
         local.ownership = self.ownership(path, &local);
@@ -133,7 +137,7 @@ impl<'a> Decider<'a> {
             && !self.trees[path].is_file()
             && services().all(Service::may_be_pinned);
         let is_synced = match choice {
-            Choice::Data | Choice::Upload => return Treatment::Data,
+            Choice::Data | Choice::Upload | Choice::Empty => return Treatment::Data,
             Choice::Files => is_written && is_shared,
             Choice::Tracked | Choice::Configuration if has_data => is_written || self.is_adopted_reader(path),
             // The replicas of a single service are meant to spread.
@@ -141,7 +145,12 @@ impl<'a> Decider<'a> {
                 is_written && (is_shared || services().all(|service| service.replicas() < 2))
             }
         };
-        if is_synced && can_sync { Treatment::Synced } else { Treatment::Sent }
+        match (is_synced, can_sync) {
+            (true, true) => Treatment::Synced,
+            // A copy of the workstation's files must not replace existing data.
+            (true, false) if has_data && choice != Choice::Files => Treatment::Data,
+            _ => Treatment::Sent,
+        }
     }
 
     /// Whether the path is only read, and stays on the server from which it was adopted.
@@ -163,6 +172,7 @@ impl<'a> Decider<'a> {
         if !is_written && data.is_none() {
             return Treatment::Sent;
         } else if tree.is_empty() {
+            local.choice = (!tree.is_file()).then_some(Choice::Empty);
             return Treatment::Data;
         } else if tree.is_file() && tree.bytes() <= BYTES_MAX as u64 {
             return Treatment::Sent;
@@ -171,7 +181,7 @@ impl<'a> Decider<'a> {
         } else if self.mounts_each_file(path) {
             local.notes.push("starts empty, because each of its files has its own mount".to_owned());
             return Treatment::Data;
-        } else if self.untracked(path).len() == self.loose_texts(path).len() && !tree.is_truncated {
+        } else if self.is_configuration(path) {
             local.choice = Some(Choice::Configuration);
         }
         if let Some(choice) = local.choice {
@@ -221,19 +231,19 @@ impl<'a> Decider<'a> {
         )
     }
 
-    /// The files that git does not track, apart from those that have their own mount or belong to git.
+    /// The files that git does not track, apart from those that have their own mount.
     fn untracked(&self, path: &Path) -> Vec<&'a str> {
         let is_accounted_for = |name: &str| {
             let file = path.join(name);
-            name.split('/').any(|part| part == ".git")
-                || file
-                    .ancestors()
-                    .take_while(|inner| *inner != path)
-                    .any(|inner| self.users.contains_key(inner))
+            file.ancestors().take_while(|inner| *inner != path).any(|inner| self.users.contains_key(inner))
         };
         let untracked =
             self.trees[path].content().filter(|(name, entry)| !entry.is_tracked && !is_accounted_for(name));
         untracked.map(|(name, _)| name.as_str()).collect()
+    }
+
+    fn is_configuration(&self, path: &Path) -> bool {
+        self.untracked(path).len() == self.loose_texts(path).len() && !self.trees[path].is_truncated
     }
 
     /// The untracked files that look like configuration. Many of them look like data.
@@ -284,7 +294,7 @@ impl<'a> Decider<'a> {
         let (mut files, local) = (self.trees[path].clone(), &self.result.mounted[path]);
         let (shown, mut notes, mut loose) = (local.shown.clone(), Vec::new(), BTreeSet::new());
         if local.treatment == Treatment::Data {
-            if !files.is_empty() && local.choice == Some(Choice::Data) {
+            if !files.is_empty() && local.choice.is_some_and(|choice| choice != Choice::Upload) {
                 notes.push(self.unsent_note(local));
             }
             files.entries.retain(|name, _| name == ROOT);

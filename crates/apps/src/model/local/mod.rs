@@ -42,6 +42,8 @@ pub enum Choice {
     Tracked,
     /// Those files are sent, and a few small text files beside them, such as settings with a password. No flag selects it.
     Configuration,
+    /// It is data because it was empty, and becomes [`Self::Configuration`] once it looks like that. No flag selects it.
+    Empty,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

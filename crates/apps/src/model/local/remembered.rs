@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use super::Choice;
 use crate::model::container::Ownership;
 
-const SENDS: [(&str, Choice); 3] = [
+const SENDS: [(&str, Choice); 4] = [
     ("Sends", Choice::Files),
     ("SendsTracked", Choice::Tracked),
     ("SendsConfiguration", Choice::Configuration),
+    ("WasEmpty", Choice::Empty),
 ];
 const ORIGIN: &str = "Origin";
 const HOST_NAME: &str = "HostName";
@@ -17,7 +18,7 @@ const OWNER: &str = "Owner";
 /// The paths are those that the operator would write, such as `./data`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Remembered {
-    /// The paths that are sent, each with the part that is sent.
+    /// The paths that are or may be sent, each with the part that is sent.
     pub sent: BTreeMap<String, Choice>,
     /// The data on the machine for each path that is synced or was adopted, and for each [`anonymous_key`].
     pub origins: BTreeMap<String, String>,
@@ -40,6 +41,11 @@ impl Remembered {
         part.origins.retain(|_, other| other == source);
         part.sent.retain(|path, _| part.origins.contains_key(path));
         Self { owners: BTreeMap::new(), ..part }
+    }
+
+    /// The synced directories on the machine.
+    pub fn synced(&self) -> impl Iterator<Item = &String> {
+        self.origins.iter().filter(|(path, _)| self.sent.contains_key(*path)).map(|(_, source)| source)
     }
 
     pub fn merge(&mut self, mut other: Self) {

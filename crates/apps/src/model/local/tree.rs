@@ -8,7 +8,8 @@ use corediscover_catalog::schedule::attachments::{AttachedFile, Content};
 /// The key of the path itself among its entries.
 pub const ROOT: &str = "";
 /// The files that only keep an empty directory in git.
-const PLACEHOLDERS: [&str; 4] = [".gitkeep", ".gitignore", ".keep", ".empty"];
+const PLACEHOLDERS: [&str; 7] =
+    [".gitkeep", ".gitignore", ".keep", ".empty", "README", "README.md", "README.txt"];
 
 /// A file or a directory. It has no entries if the path does not exist.
 #[derive(Debug, Clone, Default)]
@@ -26,6 +27,8 @@ pub struct Entry {
     pub owner: Owner,
     /// Whether git tracks the file, or a file in the directory.
     pub is_tracked: bool,
+    /// Whether the operator has given it another owner than that of the tree's root.
+    pub has_own_owner: bool,
     /// Whether it is a small text file that git does not track, in a directory with tracked files.
     pub is_loose_text: bool,
 }
@@ -63,9 +66,9 @@ impl Entry {
         }
     }
 
-    /// The owner on the machines, which only matters for a private file.
+    /// The owner on the machines, which only matters for a private file, or if the operator has chosen it.
     pub fn portable_owner(&self) -> Owner {
-        if self.mode & 0o004 == 0 { self.owner } else { Owner::default() }
+        if self.mode & 0o004 == 0 || self.has_own_owner { self.owner } else { Owner::default() }
     }
 
     pub fn attached_file(&self) -> Option<AttachedFile> {
@@ -110,6 +113,13 @@ impl Tree {
     pub fn bytes(&self) -> u64 {
         let size = |entry: &Entry| if let EntryKind::File { bytes, .. } = entry.kind { bytes } else { 0 };
         self.entries.values().map(size).fold(0, u64::saturating_add)
+    }
+
+    /// Whether a subdirectory has another mode or owner than the root.
+    pub fn has_special_directory(&self) -> bool {
+        let Some(root) = self.root() else { return false };
+        let mut directories = self.entries.values().filter(|entry| entry.is_directory());
+        directories.any(|entry| entry.has_own_owner || entry.portable_mode() != root.portable_mode())
     }
 
     /// The reason why it cannot be sent.

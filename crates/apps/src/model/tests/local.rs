@@ -46,6 +46,7 @@ impl Checkout {
                     owner,
                     is_tracked: tracked.contains(name),
                     is_loose_text: name.ends_with("yml"),
+                    has_own_owner: false,
                 },
             )
         };
@@ -101,13 +102,17 @@ fn project(services: Value) -> Project {
 
 #[test]
 fn content_and_git_decide_without_a_flag() {
-    let checkout = Checkout::with(&["conf/site.conf", "uploads/.gitkeep"], &["settings.json", "certs/key"]);
+    let checkout = Checkout::with(
+        &["conf/site.conf", "uploads/.gitkeep", "pg/README.md"],
+        &["settings.json", "certs/key"],
+    );
     for (mount, wanted) in [
         ("conf", Treatment::Synced),
         ("conf:ro", Treatment::Sent),
         ("certs:ro", Treatment::Sent),
         ("settings.json", Treatment::Sent),
         ("uploads", Treatment::Data),
+        ("pg", Treatment::Data),
         ("missing", Treatment::Data),
     ] {
         assert_eq!(
@@ -134,6 +139,24 @@ fn a_few_text_files_beside_tracked_ones_are_sent_too() {
     let mut checkout = Checkout::with(&["conf/example.conf"], &["conf/local.yml"]);
     let web = &checkout.deploy(&project(json!({"web": mounting(&["conf"])}))).services["web"];
     assert_eq!(Vec::from_iter(web.contents.digests.keys()), ["files/0/example.conf", "files/0/local.yml"]);
+}
+
+#[test]
+fn an_empty_directory_is_synced_once_git_tracks_files_in_it() {
+    let (mut checkout, services) = (Checkout::default(), json!({"web": mounting(&["dags"])}));
+    checkout.deploy(&project(services.clone()));
+    checkout.files = Checkout::with(&[], &["dags/state"]).files;
+    assert_eq!(checkout.treatment(services.clone(), "dags"), Treatment::Data);
+    checkout.files = Checkout::with(&["dags/report.py"], &[]).files;
+    assert_eq!(checkout.treatment(services, "dags"), Treatment::Synced);
+}
+
+#[test]
+fn existing_data_is_never_replaced_by_a_sent_copy() {
+    let (mut checkout, mut web) = (Checkout::with(&["conf/site.conf"], &[]), mounting(&["conf"]));
+    checkout.deploy(&project(json!({"web": web})));
+    web["x-pinned"] = false.into();
+    assert_eq!(checkout.treatment(json!({"web": web}), "conf"), Treatment::Data);
 }
 
 #[test]

@@ -89,3 +89,17 @@ fn long_names_stay_distinct_and_fit_into_dns_labels() {
     assert!(networks.len() == 2 && networks.keys().all(|name| name.len() <= 57), "{networks:?}");
     assert!(translation.services[&first].contents.container.create.hostname.as_ref().unwrap().len() <= 63);
 }
+
+#[test]
+fn an_external_network_is_the_one_that_another_application_has() {
+    let model = |endpoint: Value, network: Value| json!({"services": {"web": {"image": "web", "networks": {"back": endpoint}}}, "networks": {"back": network}});
+    let join = |other: Value| {
+        let inputs = Inputs { others: vec![description(other, "web")], ..Inputs::default() };
+        let translation = translated(model(Value::Null, json!({"name": "back", "external": true})), &inputs);
+        Description::parse(&translation.unwrap().services["web"].text)
+    };
+    let web = join(model(Value::Null, json!({"name": "back", "internal": true})));
+    assert_eq!(Vec::from_iter(web.networks.keys()), ["zz-internal_back"]);
+    let web = join(model(json!({"ipv4_address": "172.30.0.2"}), json!({"name": "back"})));
+    assert_eq!(Vec::from_iter(web.resources.iter().map(ToString::to_string)), ["the Docker network back"]);
+}

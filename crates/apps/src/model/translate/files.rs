@@ -80,6 +80,9 @@ impl<'a> Builder<'a> {
         {
             return Some(format!("a service is limited to {FILES_MAX} files and 1 MiB"));
         }
+        if can_bundle && tree.has_special_directory() {
+            return Some("attachments have no directories".to_owned());
+        }
         files().find_map(|(relative, entry)| match entry.kind {
             EntryKind::Link { .. } => Some(format!("the link {relative} leads outside it")),
             _ => check_file_name(&joined(name, relative)).err(),

@@ -42,7 +42,7 @@ impl<'a> Builder<'a> {
 
     fn remember(&mut self, local: &LocalPath, mount: &Mount) {
         let (remembered, shown) = (&mut self.description.remembered, &local.shown);
-        if let Some(choice) = local.choice.filter(|_| local.treatment != Treatment::Data) {
+        if let Some(choice) = local.choice.filter(|choice| ![Choice::Data, Choice::Upload].contains(choice)) {
             remembered.sent.insert(shown.clone(), choice);
         }
         if local.treatment == Treatment::Synced || (local.treatment == Treatment::Data && local.is_adopted) {
@@ -80,7 +80,7 @@ impl<'a> Builder<'a> {
         let seems_a_file = Path::new(&mount.target).extension().is_some_and(|end| end != "d");
         if let Some(first_content) = first_content {
             self.first_contents.insert(Store::Path(on_machine.clone()), first_content);
-        } else if root.is_none() && seems_a_file && local.choice.is_none() {
+        } else if root.is_none() && seems_a_file && local.choice == Some(Choice::Empty) {
             let text = "does not exist, so as in Compose it becomes a directory, and not a file";
             self.path_notes.insert(format!("volumes: {shown} {text}"));
         }

@@ -65,6 +65,8 @@ pub struct Inputs {
     pub variables: BTreeMap<String, String>,
     /// The application's versions and anchors. The first decision in this list stays in effect.
     pub earlier: Vec<Description>,
+    /// The replicas of the other applications.
+    pub others: Vec<Description>,
     /// By service. A service without an entry gets [`Image::unresolved`].
     pub images: BTreeMap<String, Image>,
     /// The sent files that running containers have changed.
@@ -105,7 +107,7 @@ pub fn translate(project: &Project, inputs: &Inputs) -> Result<Translation, Vec<
     let together = Together::of(project, &inputs.earlier);
     let mut adopted_networks = inputs.adopted_networks.clone();
     adopted_networks.extend(inputs.earlier.iter().flat_map(|version| version.adopted_networks.clone()));
-    let scopes = Scopes::of(project, &adopted_networks, together.is_on);
+    let scopes = Scopes::of(project, &adopted_networks, &inputs.others, together.is_on);
     let mut problems = [&inputs.local.problems[..], &scopes.problems].concat();
     let mut translation = Translation::default();
     translation.notes.extend(together.note);

@@ -209,6 +209,12 @@ impl Builder<'_> {
         }
         if mount.is_docker_socket() {
             self.note(KEY, "through Docker's socket, the container sees only its own machine, and is root in the whole cluster");
+            if self.project.services.values().any(|service| service.container_name.is_some()) {
+                self.note(
+                    KEY,
+                    "Docker shows each container as app.APP.SERVICE.INSTANCE, and not by its container_name",
+                );
+            }
         } else if source.starts_with("/dev/") {
             self.description.resources.insert(Resource::Device(source.clone()));
         } else if !mount.read_only {

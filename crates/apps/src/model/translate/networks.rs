@@ -3,7 +3,7 @@
 use corediscover_catalog::schedule::application::UnitName;
 
 use super::Builder;
-use super::scopes::{PlacedNetwork, Scope, ingress_network};
+use super::scopes::{PlacedNetwork, Scope, colocation, ingress_network};
 use crate::model::Problem;
 use crate::model::compose::Endpoint;
 use crate::model::container::{
@@ -117,7 +117,7 @@ impl<'a> Builder<'a> {
             ));
         }
         if !self.service.is_global() {
-            self.description.colocations.insert(format!("network {name}"));
+            self.description.colocations.insert(colocation(name));
         }
         self.description.resources.extend(definition.external.0.then(|| Resource::Network(name.clone())));
         let subnets = definition.ipam.config.iter().cloned().map(|subnet| IpamConfig {

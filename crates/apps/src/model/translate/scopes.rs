@@ -7,7 +7,7 @@ use corediscover_catalog::schedule::application::shortened;
 
 use crate::model::Problem;
 use crate::model::compose::{Endpoint, Network, Project};
-use crate::model::unit::is_literal;
+use crate::model::unit::{Description, Sharing, is_literal};
 
 /// A DNS label has 63 bytes, and the catalog appends `-names`.
 const NAME_BYTES_MAX: usize = 57;
@@ -39,18 +39,41 @@ pub(super) struct Scopes {
 }
 
 impl Scopes {
-    /// `adopted` has the names of the networks that Compose has created on the application's server.
-    pub(super) fn of(project: &Project, adopted: &BTreeSet<String>, is_together: bool) -> Self {
+    /// `adopted` has the names of the networks that Compose has created on the application's server. `others` has
+    /// the versions of the other applications.
+    pub(super) fn of(
+        project: &Project,
+        adopted: &BTreeSet<String>,
+        others: &[Description],
+        is_together: bool,
+    ) -> Self {
         let mut scopes = Self::default();
         let keys: BTreeSet<&String> =
             project.services.values().flat_map(|service| service.networks.keys()).collect();
         for key in keys {
             let (written, place) = (project.network_name(key), format!("networks.{key}"));
-            let definition = project.networks.get(key).cloned().unwrap_or_default();
+            let mut definition = project.networks.get(key).cloned().unwrap_or_default();
+            let is_in_use = |is_internal| {
+                others.iter().any(|other| {
+                    other.networks.get(&cluster_name(&written, is_internal)) == Some(&Sharing::Shared)
+                })
+            };
+            definition.internal |= definition.external.0 && is_in_use(true);
+            if project.is_network_shared(key) && is_in_use(!definition.internal) {
+                let reason = format!(
+                    "another application has the network {written} with the opposite value of `internal`"
+                );
+                scopes.problems.push(Problem::new(&place, reason, "write the same value in both projects"));
+            }
+            let is_on_one_machine =
+                others.iter().any(|other| other.colocations.contains(&colocation(&written)));
             let is_adopted = adopted.contains(&written);
             let reason = reason_for_one_machine(project, key, &definition).or_else(|| {
                 let is_kept = is_adopted && (is_together || project.is_network_shared(key));
-                is_kept.then(|| "Compose has created it there".to_owned())
+                let is_joined = is_on_one_machine && definition.external.0;
+                let reason =
+                    if is_kept { "Compose has created it there" } else { "another application has it there" };
+                (is_kept || is_joined).then(|| reason.to_owned())
             });
             let (scope, name) = match &reason {
                 Some(_) => (Scope::Machine, written),
@@ -95,6 +118,11 @@ fn reason_for_one_machine(project: &Project, key: &str, definition: &Network) ->
         service.networks.get(key).into_iter().flatten().any(Endpoint::has_fixed_address)
     });
     fixed.map(|(name, _)| format!("{name} has a fixed address in it"))
+}
+
+/// The colocation of the services in a plain Docker network.
+pub(super) fn colocation(network: &str) -> String {
+    format!("network {network}")
 }
 
 fn cluster_name(written: &str, is_internal: bool) -> String {

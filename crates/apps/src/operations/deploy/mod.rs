@@ -119,6 +119,7 @@ pub(super) fn deploy(
         return Err(refusal(problem.clone()).context(UNCHANGED));
     }
     let remote = Remote::new(connection)?;
+    reporter.refuse(checked.unselected_sharers(&remote)).context(UNCHANGED)?;
     note_neighbours_and_upgrades(&checked, reporter);
     checked.warn(&remote, reporter);
     if options.dry_run {

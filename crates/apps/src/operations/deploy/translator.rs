@@ -71,6 +71,10 @@ impl<'a> Translator<'a> {
         let application = &self.project.name;
         self.inputs.domain = remote.connection.domain();
         self.inputs.earlier = snapshot.decisions(application);
+        let others = snapshot
+            .all_units()
+            .filter(|(name, _)| name.application != application && name.replica().is_some());
+        self.inputs.others = others.map(|(_, description)| description.clone()).collect();
         self.running = Running::of(application, snapshot).target(application, record, snapshot);
         let units = snapshot.units(application).map(|(name, _)| &snapshot.files[&name.unit()]);
         self.sealer = Sealer::new(&remote.cluster, units)?;
