@@ -61,7 +61,7 @@ pub(super) fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
             output.data(&serde_json::to_string(&block_on(container::serve(read_input()?))?)?)?;
         }
         Command::Call => {
-            output.data(&serde_json::to_string(&block_on(container::call(std::io::stdin()))?)?)?
+            output.data(&serde_json::to_string(&block_on(container::call(std::io::stdin()))?)?)?;
         }
         Command::RemoveContainer { unit } => block_on(container::remove(&unit))?,
         Command::Request(connection) => {

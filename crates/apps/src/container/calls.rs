@@ -63,13 +63,13 @@ pub async fn call(input: impl io::Read) -> anyhow::Result<Reply> {
             compose_project::stop(&connect().await?, checked(&project)?, &containers).await?;
         }
         Call::ReleaseProxy { project } => {
-            compose_project::release_proxy(&connect().await?, checked(&project)?).await?
+            compose_project::release_proxy(&connect().await?, checked(&project)?).await?;
         }
         Call::RestoreProject { project } => {
-            compose_project::restore(&connect().await?, checked(&project)?).await?
+            compose_project::restore(&connect().await?, checked(&project)?).await?;
         }
         Call::LinkBundles { application, versions } => {
-            reply.missing_bundles = bundles::link(checked(&application)?, &versions)?
+            reply.missing_bundles = bundles::link(checked(&application)?, &versions)?;
         }
         Call::StoreBundle { application, id } => {
             close_data_directory(&connect().await?).await?;

@@ -25,7 +25,7 @@ use super::data_directory::close_data_directory;
 use super::stop::writes_to;
 use super::{NOT_FOUND, has_status, sync};
 use crate::model::adoption::{ComposeContainer, ComposeMount};
-use crate::model::changes::variable_digests;
+use crate::model::changes::{command_digest, variable_digests};
 use crate::model::compose::Volume;
 use crate::model::container::{COMPOSE_HASH, COMPOSE_ONE_OFF, COMPOSE_PROJECT, COMPOSE_SERVICE};
 use crate::model::local::DATA_DIRECTORY;
@@ -133,9 +133,10 @@ pub(super) fn has_waiting_proxy() -> bool {
 pub(super) async fn find(docker: &Docker, project: &str) -> anyhow::Result<Vec<ComposeContainer>> {
     let options = ListNetworksOptions { filters: Some(label_filter(vec![DOCKER_LABEL.to_owned()])) };
     let cluster_networks = docker.list_networks(Some(options)).await.context("cannot list the networks")?;
-    let mut found = Vec::new();
+    let (before, mut found) = (Before::read(project)?, Vec::new());
     for container in inspect_all(docker, project).await? {
         let (name, is_running) = (name_of(&container), is_running(&container));
+        let is_known = before.containers.iter().any(|known| container.id.as_ref() == Some(&known.id));
         let (config, network) =
             (container.config.unwrap_or_default(), container.network_settings.unwrap_or_default());
         let mut networks: BTreeSet<String> = network.networks.unwrap_or_default().into_keys().collect();
@@ -149,10 +150,12 @@ pub(super) async fn find(docker: &Docker, project: &str) -> anyhow::Result<Vec<C
         found.push(ComposeContainer {
             name,
             is_running,
+            is_replaced: is_known && !is_running,
             networks,
             service: config.labels.unwrap_or_default().remove(COMPOSE_SERVICE).unwrap_or_default(),
             image: config.image.unwrap_or_default(),
             host_name: config.hostname.unwrap_or_default(),
+            command: command_digest(&config.cmd.unwrap_or_default()),
             variables: variable_digests(&config.env.unwrap_or_default()),
             ports: bindings.filter_map(|binding| binding.host_port?.parse().ok()).collect(),
             mounts: try_join_all(mounts.map(|mount| describe_mount(docker, mount))).await?,

@@ -105,7 +105,7 @@ pub(super) async fn copy_to_disk(
     file: &mut ContainerFile,
 ) -> anyhow::Result<()> {
     let directory = service_directory(name).join(name.instance);
-    for SentFile { attachment, target } in Vec::from_iter(writable_paths(file)) {
+    for SentFile { attachment, target } in writable_paths(file).collect::<Vec<_>>() {
         let (path, ownership) = (directory.join(copy_name(&target)), file.owners.get(&target));
         // The versions of earlier releases have no owners, and write to a directory among the attachments.
         if !attachment.is_file() && ownership.is_none() {

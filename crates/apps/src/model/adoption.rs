@@ -1,6 +1,7 @@
 //! Matches the containers that Compose runs on a machine with the services of a project.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 
 use corediscover_scheduler::model::unit_data::Store;
 use serde::{Deserialize, Serialize};
@@ -17,8 +18,12 @@ pub struct ComposeContainer {
     pub name: String,
     pub service: String,
     pub is_running: bool,
+    /// Whether an adoption has stopped it.
+    pub is_replaced: bool,
     pub image: String,
     pub host_name: String,
+    /// The digest of its command, which may contain a password.
+    pub command: String,
     /// The digest of each variable's value, by its name.
     pub variables: BTreeMap<String, String>,
     pub mounts: Vec<ComposeMount>,
@@ -84,7 +89,7 @@ impl Adoption {
         self.containers.iter().flat_map(|container| container.networks.clone()).collect()
     }
 
-    /// By service. Programs such as RabbitMQ would not find their data under another name.
+    /// By service. Some message brokers would not find their data under another name.
     pub fn host_names(&self) -> BTreeMap<String, String> {
         let is_plain = |name: &str| !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric());
         let named = self.containers.iter().filter(|container| is_plain(&container.host_name));
@@ -111,6 +116,19 @@ impl Adoption {
         self.matches(project).filter_map(path).collect()
     }
 
+    /// Notes on the writable paths that have another name on the machine. Compose would not find their data with this file.
+    pub fn renamed_paths(&self, project: &Project) -> BTreeSet<String> {
+        let note = |Match { theirs, own, .. }: Match<'_>| {
+            let (written, found) = (project.relative(own?.local_path()?), theirs.path.as_ref()?);
+            let name: PathBuf =
+                written.split('/').skip_while(|part| [".", "..", "~"].contains(part)).collect();
+            (theirs.is_writable && !Path::new(found).ends_with(name)).then(|| {
+                format!("{written} stands for {found} on {}, which Compose mounts there. A return to Compose needs that path", self.node)
+            })
+        };
+        self.matches(project).filter_map(note).collect()
+    }
+
     /// The anonymous volumes, by their [`anonymous_key`].
     pub fn anonymous_volumes(&self, project: &Project) -> BTreeMap<String, String> {
         let volume = |Match { container, theirs, own }: Match<'_>| {
@@ -127,7 +145,7 @@ impl Adoption {
         for container in self.running().filter(|one| !project.services.contains_key(&one.service)) {
             let reason =
                 format!("Compose runs {} on {node}, but this project has no such service", container.name);
-            let fix = "pass the same -f and --profile flags as to Compose, or stop that container";
+            let fix = "pass the same -f and --profile flags as to Compose, and keep the names of the services. Stop that container only if it is no longer needed";
             problems.push(Problem::new(format!("services.{}", container.service), reason, fix));
         }
         problems.extend(self.matches(project).filter_map(|found| self.check(project, &found)));

@@ -101,6 +101,10 @@ pub fn variable_digests(variables: &[String]) -> BTreeMap<String, String> {
         .collect()
 }
 
+pub fn command_digest(words: &[String]) -> String {
+    hex_digest(words.join("\0").as_bytes())
+}
+
 /// Lists the keys that were added (`+`), removed (`-`) or changed.
 fn compare<V: PartialEq>(
     subject: &str,
@@ -174,5 +178,15 @@ pub fn of_adoption(old: &ComposeContainer, description: &Description, new: &Cont
     let (mut before, after, image) = (old.variables.clone(), new.variables(), &description.image.source);
     before.retain(|name, _| after.contains_key(name));
     let image = (old.image != *image).then(|| format!("image {} -> {image}", old.image));
-    image.into_iter().chain(compare("variables", &before, &after)).collect()
+    let command = new
+        .container
+        .create
+        .cmd
+        .as_deref()
+        .filter(|words| !words.is_empty() && command_digest(words) != old.command);
+    image
+        .into_iter()
+        .chain(command.map(|_| "command".to_owned()))
+        .chain(compare("variables", &before, &after))
+        .collect()
 }

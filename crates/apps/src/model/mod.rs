@@ -76,8 +76,7 @@ pub fn short_digest(text: &str, digits: usize) -> String {
 pub fn enumerate(names: impl Iterator<Item: AsRef<str>>) -> String {
     const SHOWN_MAX: usize = 8;
     let mut names = names.fuse();
-    let shown: Vec<String> =
-        names.by_ref().take(SHOWN_MAX).map(|name| visible(name.as_ref()).to_string()).collect();
+    let shown: Vec<String> = names.by_ref().take(SHOWN_MAX).map(|name| visible(name.as_ref())).collect();
     match names.count() {
         0 => shown.join(", "),
         others => format!("{} and {others} more", shown.join(", ")),

@@ -266,7 +266,7 @@ impl Group {
         {
             let reason =
                 format!("the cluster already has its data on {recorded}, but Compose has it on {adopted}");
-            let fix = "to keep the cluster's data, remove Compose's containers, and deploy without --adopt";
+            let fix = "to continue with the cluster's data, deploy without --adopt. Compose's containers must not run";
             return Err(self.problem(reason, fix));
         }
         self.found_node(snapshot, &survey.findings, recorded.or(survey.adopted_node.clone()))

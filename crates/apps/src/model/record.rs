@@ -12,6 +12,8 @@ pub const KEPT: usize = 5;
 const ENTRIES_MAX: usize = 10;
 /// The action of a rollback is this word and the number of its target.
 pub const ROLLBACK: &str = "rollback";
+/// The action of an adoption has this flag.
+pub const ADOPT: &str = "--adopt";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -52,6 +54,17 @@ pub struct Revision {
     pub reason: String,
     pub services: BTreeMap<String, ServiceState>,
     pub finished_jobs: BTreeSet<String>,
+}
+
+impl Revision {
+    pub fn is_adoption(&self) -> bool {
+        self.action.split(' ').any(|word| word == ADOPT)
+    }
+
+    /// A failed adoption returns the application to Compose.
+    pub fn was_undone(&self) -> bool {
+        self.outcome == Outcome::RolledBack || (self.outcome == Outcome::Failed && self.is_adoption())
+    }
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

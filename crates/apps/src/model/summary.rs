@@ -197,9 +197,9 @@ pub struct HistoryRow {
 impl HistoryRow {
     pub fn all(record: &Record) -> Vec<Self> {
         let row = |revision: &Revision| {
-            let in_effect = record.revisions.iter().filter(|other| other.outcome != Outcome::RolledBack);
+            let in_effect = record.revisions.iter().filter(|other| !other.was_undone());
             let before = in_effect.take_while(|other| other.number < revision.number).last();
-            let is_known = before.is_some() || revision.number == 1;
+            let is_known = before.is_some() || revision.number == 1 || revision.is_adoption();
             let names =
                 revision.services.keys().chain(before.into_iter().flat_map(|before| before.services.keys()));
             let differs = |name: &&String| {

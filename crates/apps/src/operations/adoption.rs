@@ -14,25 +14,33 @@ use super::{data, diagnosis};
 use crate::model::adoption::Adoption;
 use crate::model::compose::Project;
 use crate::model::machine_call::Call;
-use crate::model::record::Record;
+use crate::model::record::{Record, Revision};
 use crate::model::rollout::Rollout;
 use crate::model::snapshot::Snapshot;
 use crate::model::translate::UPGRADE;
 use crate::model::{enumerate, machine_request};
 
-/// Returns the containers to adopt. Without `--adopt`, it refuses to start a second copy of them.
+/// What the machines have of a project's Compose containers.
+pub(super) enum Found {
+    Nothing,
+    Adoptable(Adoption),
+    /// An adoption has stopped them, and `app rm` has kept their data for this deployment.
+    Replaced(Adoption),
+}
+
+/// Searches for the containers to adopt. Without `--adopt`, it refuses to start a second copy of them.
 pub(super) fn find(
     remote: &Remote<'_>,
     application: &str,
     record: &Record,
     snapshot: &Snapshot,
     is_requested: bool,
-) -> anyhow::Result<Option<Adoption>> {
+) -> anyhow::Result<Found> {
     let has_replicas = snapshot.replicas(application).next().is_some();
-    let was_adopted = record.revisions.iter().any(|revision| revision.action.contains("--adopt"))
+    let was_adopted = record.revisions.iter().any(Revision::is_adoption)
         || snapshot.units(application).any(|(_, version)| !version.adopted_networks.is_empty());
     if has_replicas && !was_adopted && !is_requested {
-        return Ok(None);
+        return Ok(Found::Nothing);
     }
     let (overview, reached) = (&snapshot.overview, remote.nodes(&snapshot.overview));
     // After a failed adoption or the way back, the machine that has the data may run Compose again.
@@ -51,12 +59,12 @@ pub(super) fn find(
     let is_deployed = record.current().is_some();
     let Some(adoption) = found.first() else {
         if !is_requested || is_deployed {
-            return Ok(None);
+            return Ok(Found::Nothing);
         }
         return Err(fault(
             format!("no machine that can be reached has containers of the Compose project {application}"),
             format!(
-                "`docker compose ls --all` on the server shows the name to pass with -p. If its release is older, {UPGRADE}"
+                "`docker compose ls --all` on the server shows the name to pass with -p. If the server has an older corediscover, {UPGRADE}"
             ),
         ));
     };
@@ -64,13 +72,17 @@ pub(super) fn find(
     if is_deployed || (has_replicas && !is_requested) {
         // The containers that an adoption has stopped stay on the server.
         return if running.is_empty() {
-            Ok(None)
+            Ok(Found::Nothing)
         } else {
             let reason = format!("the cluster runs {application}, but Compose also runs {running} on {node}");
             Err(fault(reason, "both may write to the same data, so run `docker compose stop` there"))
         };
     }
     if !is_requested {
+        let was_removed = record.revisions.is_empty() && snapshot.anchors(application).next().is_some();
+        if was_removed && found.iter().flat_map(|one| &one.containers).all(|container| container.is_replaced) {
+            return Ok(Found::Replaced(adoption.clone()));
+        }
         return Err(fault(
             format!("Compose has containers of the project {application} on {node}"),
             "to take them over with their data, pass --adopt. Otherwise remove them with `docker compose down`, or use \
@@ -84,7 +96,7 @@ pub(super) fn find(
             "stop it on all machines but one",
         ));
     }
-    Ok(found.pop())
+    Ok(Found::Adoptable(adoption.clone()))
 }
 
 fn search(remote: &Remote<'_>, application: &str, snapshot: &Snapshot) -> anyhow::Result<Vec<Adoption>> {

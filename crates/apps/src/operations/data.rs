@@ -55,7 +55,9 @@ impl DataCheck<'_> {
         if let Some(adoption) = self.adoption {
             for copies in findings.values_mut() {
                 copies.retain(|node, _| *node == adoption.node);
-                copies.values_mut().for_each(|copy| copy.users.retain(|user| !adoption.has_container(user)));
+                for copy in copies.values_mut() {
+                    copy.users.retain(|user| !adoption.has_container(user));
+                }
             }
         }
         for group in plan.groups(target) {
@@ -68,7 +70,9 @@ impl DataCheck<'_> {
             }
         }
         for (store, copies) in &findings {
-            warnings.extend(copies.iter().map(|(node, copy)| {
+            // The data of an adoption is expected to exist.
+            let surprising = copies.iter().filter(|(_, copy)| copy.is_outdated || self.adoption.is_none());
+            warnings.extend(surprising.map(|(node, copy)| {
                 if copy.is_outdated {
                     format!("WARNING: {node} has an outdated copy of {store} from before a move, which is not used")
                 } else {

@@ -77,7 +77,9 @@ impl Reporter<'_> {
             return refusal(only.clone());
         }
         let count = problems.len();
-        problems.into_iter().for_each(|problem| self.console.note(&hint::report(&refusal(problem))));
+        for problem in problems {
+            self.console.note(&hint::report(&refusal(problem)));
+        }
         fault(format!("the application has {count} problems"), "see the hints above")
     }
 }

@@ -128,7 +128,9 @@ impl<'a> Compose<'a> {
         });
         let ((json, warnings), probed) = (json?, probed?);
         let warnings: BTreeSet<String> = warnings.lines().map(message_of).collect();
-        warnings.iter().for_each(|warning| output.note(&format!("note: Compose: {warning}")));
+        for warning in warnings {
+            output.note(&format!("note: Compose: {warning}"));
+        }
         let (options, directory) = self.locate(&probed);
         // Without path resolution, Compose finds an `env_file` only from the project's directory.
         let there = Compose {
@@ -150,7 +152,9 @@ impl<'a> Compose<'a> {
         // The short syntax creates its source, and Compose prints the key only if that is not its default.
         let requires_sources = probed.volumes.iter().any(|mount| mount.bind.create_host_path == Some(true));
         let mut project = Project::new(&directory, parse(&json)?, &yaml);
-        project.iter_mut().for_each(|project| project.requires_sources = requires_sources);
+        if let Ok(project) = &mut project {
+            project.requires_sources = requires_sources;
+        }
         Ok(project)
     }
 

@@ -57,10 +57,18 @@ pub(super) fn containers(locations: &[Location]) -> Result<Vec<String>> {
 }
 
 /// An image's `VOLUME` creates an anonymous volume, even inside another mount. The unit file does not show it, and
-/// stopping a container that has `--rm` deletes it.
+/// stopping a container that has `--rm` deletes it. A unit that names such a volume takes it along.
 pub(super) fn check_no_anonymous_data(locations: &[Location]) -> Result<()> {
+    let is_moved = |mount: &Mount| {
+        mount
+            .source
+            .canonicalize()
+            .is_ok_and(|source| locations.iter().any(|location| location.path == source))
+    };
     for Container { name, mounts } in mounting(locations)? {
-        if let Some(mount) = mounts.iter().flatten().find(|mount| has_anonymous_data(mount)) {
+        if let Some(mount) =
+            mounts.iter().flatten().find(|mount| !is_moved(mount) && has_anonymous_data(mount))
+        {
             return Err(fault(
                 format!(
                     "the container {name} keeps {} in an anonymous volume, whose files the move would lose",

@@ -104,6 +104,7 @@ impl Drop for Application {
             drop(fs::remove_dir_all(Path::new(DIRECTORY).join(unit)));
         }
         drop(fs::remove_dir_all(Path::new(DATA_DIRECTORY).join(&self.name)));
+        self.networks.insert(format!("{}_fixed", self.name));
         drop(bare_command("docker").args(["network", "rm"]).args(&self.networks).output());
         drop(self.compose_command(&["down", "--volumes"]).output());
         let volumes = docker(&["volume", "ls", "--quiet", "--filter", &format!("name=^{}_", self.name)]);
@@ -159,6 +160,11 @@ fn settings(container: &Value) -> BTreeMap<String, Value> {
             settings.insert(key.to_owned(), value);
         }
     }
+    for (network, endpoint) in entries(&container["NetworkSettings"]["Networks"]) {
+        if network.ends_with("_fixed") {
+            settings.insert("fixed addresses".to_owned(), json!([endpoint["IPAMConfig"], endpoint["MacAddress"]]));
+        }
+    }
     for mount in items(&container["Mounts"]) {
         let (mut mount, target) = (mount.clone(), mount["Destination"].as_str().unwrap());
         let options = mount.as_object_mut().unwrap().remove("Mode").unwrap();
@@ -188,6 +194,8 @@ fn apply_intended_differences(
         settings.insert(key.to_owned(), false.into());
     }
     settings.remove("Links");
+    // The container gets the same mounts directly, so that it does not depend on the other container.
+    settings.remove("VolumesFrom");
     // The cluster's resolver has the names of the services, under one domain for each network.
     let list = |key: &str| settings.get(key).map(texts).unwrap_or_default();
     let (servers, domains, options) = (list("Dns"), list("DnsSearch"), list("DnsOptions"));

@@ -93,7 +93,7 @@ pub(super) fn remove_if_unchanged(root: &PinnedDirectory, path: &Path, sent: &En
     match Entry::read(&directory, name(path))? {
         // A directory stays if containers have put files into it.
         Some(Entry::Directory) if *sent == Entry::Directory => {
-            drop(fs::remove_dir(directory.path(name(path))))
+            drop(fs::remove_dir(directory.path(name(path))));
         }
         Some(found) if found.has_content_of(sent) => fs::remove_file(directory.path(name(path)))?,
         _ => {}

@@ -30,7 +30,9 @@ impl Machine {
     /// git does not track the files whose names begin with `local`.
     fn deploy(&self, files: &[&str]) -> Vec<String> {
         drop(fs::remove_dir_all(self.path("sent")));
-        files.iter().for_each(|file| self.write(&format!("sent/{file}")));
+        for file in files {
+            self.write(&format!("sent/{file}"));
+        }
         let [source, destination] = ["sent", "data"].map(|name| self.path(name).to_str().unwrap().to_owned());
         let names = files.iter().filter_map(|file| file.split('=').next());
         let untracked = names.filter(|name| name.starts_with("local")).map(str::to_owned).collect();
@@ -123,7 +125,8 @@ fn failed_adoption_leaves_only_the_servers_files() {
 fn links_of_a_container_lead_no_write_outside_the_directory() {
     let machine = Machine::new();
     machine.deploy(&["file=1", "conf/file=1", "conf/gone=1"]);
-    ["outside/file=1", "outside/gone=1"].into_iter().for_each(|file| machine.write(file));
+    machine.write("outside/file=1");
+    machine.write("outside/gone=1");
     fs::remove_dir_all(machine.path("data/conf")).unwrap();
     fs::remove_file(machine.path("data/file")).unwrap();
     symlink(machine.path("outside"), machine.path("data/conf")).unwrap();

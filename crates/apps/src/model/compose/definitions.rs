@@ -24,12 +24,12 @@ pub struct Network {
 #[serde(default)]
 pub struct Ipam {
     pub driver: Option<String>,
-    pub config: Vec<Subnet>,
+    pub config: Vec<AddressPool>,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
-pub struct Subnet {
+pub struct AddressPool {
     pub subnet: Option<String>,
     pub gateway: Option<String>,
     pub ip_range: Option<String>,

@@ -125,7 +125,7 @@ impl Project {
 
     /// Gives each service the mounts of those in its `volumes_from`. Its own mounts take precedence.
     fn copy_volumes_from(&mut self) {
-        for name in Vec::from_iter(self.services.keys().cloned()) {
+        for name in self.services.keys().cloned().collect::<Vec<_>>() {
             let mut mounts = self.services[&name].volumes.clone();
             for VolumeSource { service: other, read_only } in self.volume_sources(&name) {
                 let theirs = self.services[other].volumes.iter();

@@ -74,10 +74,10 @@ fn directories_anonymous_volumes_and_the_host_name_stay_through_later_deployment
     let text = deploy_web(&project, &found, Vec::new());
     let adopted = Description::parse(&text);
     assert_eq!(
-        Vec::from_iter(adopted.mounts.iter().map(|mount| &mount.source)),
+        adopted.mounts.iter().map(|mount| &mount.source).collect::<Vec<_>>(),
         ["/srv/blog/uploads", &anonymous]
     );
-    assert_eq!(Vec::from_iter(adopted.networks.keys()), ["blog_default-cluster"]);
+    assert_eq!(adopted.networks.keys().collect::<Vec<_>>(), ["blog_default-cluster"]);
     assert_eq!(adopted.remembered.host_names["web"], "0a1b2c3d4e5f");
     assert_eq!(deploy_web(&project, &Adoption::default(), vec![adopted]), text);
 }
@@ -94,6 +94,19 @@ fn a_project_that_would_not_continue_on_the_same_data_is_refused() {
         let problems = adoption(vec![container]).problems(&project);
         assert!(matches!(&problems[..], [problem] if problem.reason.contains(reason)), "{problems:?}");
     }
+}
+
+#[test]
+fn a_path_with_another_name_on_the_server_is_noted() {
+    let project = project(json!({"web": mounting(&["uploads"])}));
+    let notes = |mount| adoption(vec![container("web", &[mount])]).renamed_paths(&project);
+    assert!(notes("/srv/blog/uploads:/uploads").is_empty());
+    assert!(
+        notes("/srv/blog/media:/uploads")
+            .first()
+            .unwrap()
+            .starts_with("./uploads stands for /srv/blog/media on host-1")
+    );
 }
 
 #[test]

@@ -138,7 +138,10 @@ fn replicas_get_their_own_copies_unless_another_service_shares_the_directory() {
 fn a_few_text_files_beside_tracked_ones_are_sent_too() {
     let mut checkout = Checkout::with(&["conf/example.conf"], &["conf/local.yml"]);
     let web = &checkout.deploy(&project(json!({"web": mounting(&["conf"])}))).services["web"];
-    assert_eq!(Vec::from_iter(web.contents.digests.keys()), ["files/0/example.conf", "files/0/local.yml"]);
+    assert_eq!(
+        web.contents.digests.keys().collect::<Vec<_>>(),
+        ["files/0/example.conf", "files/0/local.yml"]
+    );
 }
 
 #[test]
@@ -179,7 +182,7 @@ fn later_deployments_keep_leaving_out_untracked_files_and_fail_without_git() {
     let first = checkout.deploy(&project);
     let second = checkout.deploy(&project);
     assert_eq!(first.services["web"].text, second.services["web"].text);
-    assert_eq!(Vec::from_iter(second.services["web"].contents.digests.keys()), ["files/0/site.conf"]);
+    assert_eq!(second.services["web"].contents.digests.keys().collect::<Vec<_>>(), ["files/0/site.conf"]);
     assert!(second.notes.iter().any(|note| note.ends_with("git does not track: dump")), "{:?}", second.notes);
 
     checkout.files.values_mut().for_each(|entry| entry.is_tracked = false);

@@ -62,7 +62,7 @@ fn only_an_internal_network_publishes_nothing_and_needs_the_current_release() {
     });
     let db = description(model.clone(), "db");
     assert_eq!(
-        (Vec::from_iter(db.networks.keys()), db.exposures.len()),
+        (db.networks.keys().collect::<Vec<_>>(), db.exposures.len()),
         (vec![&"zz-internal_shop_back".to_owned()], 0)
     );
     let inputs = Inputs { release: Release::WithoutFormat2, ..Inputs::default() };
@@ -74,7 +74,7 @@ fn the_proxy_reaches_a_service_with_a_fixed_address_through_the_network_with_its
     let ports = json!([{"target": 80, "published": "80"}, {"target": 25, "published": "25"}]);
     let mail = json!({"image": "mail", "ports": ports, "networks": {"lan": {"ipv4_address": "172.30.0.2"}, "default": null}});
     let mail = description(json!({"services": {"mail": mail}}), "mail");
-    assert_eq!(Vec::from_iter(mail.networks.keys()), ["00-ingress_shop", "shop_default"]);
+    assert_eq!(mail.networks.keys().collect::<Vec<_>>(), ["00-ingress_shop", "shop_default"]);
     let endpoints: Vec<String> = mail.exposures.iter().map(ToString::to_string).collect();
     assert_eq!(endpoints, ["http://ANY-MACHINE/", "port 25/tcp on the machine of each replica"]);
 }
@@ -99,7 +99,10 @@ fn an_external_network_is_the_one_that_another_application_has() {
         Description::parse(&translation.unwrap().services["web"].text)
     };
     let web = join(model(Value::Null, json!({"name": "back", "internal": true})));
-    assert_eq!(Vec::from_iter(web.networks.keys()), ["zz-internal_back"]);
+    assert_eq!(web.networks.keys().collect::<Vec<_>>(), ["zz-internal_back"]);
     let web = join(model(json!({"ipv4_address": "172.30.0.2"}), json!({"name": "back"})));
-    assert_eq!(Vec::from_iter(web.resources.iter().map(ToString::to_string)), ["the Docker network back"]);
+    assert_eq!(
+        web.resources.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        ["the Docker network back"]
+    );
 }

@@ -69,9 +69,10 @@ impl<'a> Builder<'a> {
     }
 
     fn obstacle_to_attaching(&self, name: &str, tree: &Tree, can_bundle: bool) -> Option<String> {
-        let (bytes_max, files_max) = match can_bundle {
-            true => (BYTES_MAX - RESERVED_BYTES, FILES_MAX - RESERVED_FILES),
-            false => (BYTES_MAX, FILES_MAX),
+        let (bytes_max, files_max) = if can_bundle {
+            (BYTES_MAX - RESERVED_BYTES, FILES_MAX - RESERVED_FILES)
+        } else {
+            (BYTES_MAX, FILES_MAX)
         };
         let files = || tree.entries.iter().filter(|(_, entry)| !entry.is_directory());
         let names: usize = tree.entries.keys().map(|relative| name.len() + relative.len()).sum();

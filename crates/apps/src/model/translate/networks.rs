@@ -120,11 +120,11 @@ impl<'a> Builder<'a> {
             self.description.colocations.insert(colocation(name));
         }
         self.description.resources.extend(definition.external.0.then(|| Resource::Network(name.clone())));
-        let subnets = definition.ipam.config.iter().cloned().map(|subnet| IpamConfig {
-            subnet: subnet.subnet,
-            ip_range: subnet.ip_range,
-            gateway: subnet.gateway,
-            auxiliary_addresses: subnet.aux_addresses,
+        let subnets = definition.ipam.config.iter().cloned().map(|pool| IpamConfig {
+            subnet: pool.subnet,
+            ip_range: pool.ip_range,
+            gateway: pool.gateway,
+            auxiliary_addresses: pool.aux_addresses,
         });
         let Endpoint { ipv4_address, ipv6_address, link_local_ips, mac_address, .. } = endpoint;
         let addresses = EndpointIpamConfig { ipv4_address, ipv6_address, link_local_ips };

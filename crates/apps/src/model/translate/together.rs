@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::Path;
 
-use crate::model::compose::{Endpoint, MountKind, Project, Service};
+use crate::model::compose::{Endpoint, Mount, MountKind, Project, Service};
 use crate::model::unit::{Description, TOGETHER};
 
 /// The prefixes of the labels that proxies read through Docker's socket.
@@ -68,9 +68,7 @@ fn reasons(project: &Project) -> Vec<String> {
     let is_loopback = |address: &str| address.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
     let has_several = project.services.len() > 1;
     let reasons = [
-        first("uses Docker's socket", &|service| {
-            service.volumes.iter().any(|mount| mount.is_docker_socket())
-        }),
+        first("uses Docker's socket", &|service| service.volumes.iter().any(Mount::is_docker_socket)),
         first("publishes a port on the loopback address", &|service| {
             service.ports.iter().any(|port| is_loopback(&port.host_ip))
         }),

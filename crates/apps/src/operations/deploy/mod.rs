@@ -15,7 +15,7 @@ use corediscover_scheduler::operations::sealing::warn_if_open;
 use serde::Serialize;
 
 use self::translator::Translator;
-use super::adoption::{self, Takeover};
+use super::adoption::{self, Found, Takeover};
 use super::connection::Connection;
 pub use super::images::ImageOptions;
 use super::images::{Builder, Images};
@@ -223,7 +223,14 @@ fn prepare(
         snapshot = remote.snapshot(application)?;
     }
     stored.reconcile(&remote, &snapshot, reporter.console);
-    translator.adoption = adoption::find(&remote, application, &stored.record, &snapshot, options.adopt)?;
+    match adoption::find(&remote, application, &stored.record, &snapshot, options.adopt)? {
+        Found::Nothing => {}
+        Found::Adoptable(adoption) => {
+            translator.inputs.adopted_networks = adoption.networks();
+            translator.adoption = Some(adoption);
+        }
+        Found::Replaced(adoption) => translator.inputs.adopted_networks = adoption.networks(),
+    }
     translator.read_cluster(&remote, &stored.record, &snapshot, reporter.console)?;
     translator.read_files(reporter)?;
     let project = &translator.project.clone();
@@ -246,6 +253,12 @@ fn prepare(
         translator.notes.extend(
             (!built.is_empty()).then(|| format!("a dry run builds nothing, so {built} may change too")),
         );
+        let is_new = |name: &String| !checked.before.services.contains_key(name);
+        if !options.adopt && checked.request.target.services.keys().any(is_new) {
+            translator
+                .notes
+                .push("a dry run pulls nothing. A VOLUME in a new image also pins its service".to_owned());
+        }
         return Ok(Prepared { stored, checked });
     }
     let adopted_node = translator.adoption.as_ref().map(|adoption| adoption.node.as_str());

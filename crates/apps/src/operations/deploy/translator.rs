@@ -15,7 +15,7 @@ use crate::model::changes::Contents;
 use crate::model::compose::Project;
 use crate::model::data::DataOptions;
 use crate::model::local::{Bundle, Choice, Circumstances, mounted_paths};
-use crate::model::record::Record;
+use crate::model::record::{ADOPT, Record};
 use crate::model::running::Running;
 use crate::model::snapshot::Snapshot;
 use crate::model::target::{Service, Target};
@@ -116,7 +116,6 @@ impl<'a> Translator<'a> {
         let adoption = self.adoption.clone().unwrap_or_default();
         reporter.refuse(adoption.problems(project))?;
         inputs.adopted_volumes = adoption.anonymous_volumes(project);
-        inputs.adopted_networks = adoption.networks();
         inputs.adopted_host_names = adoption.host_names();
         let circumstances = Circumstances {
             choices: &choices(project, &self.options.choices)?,
@@ -139,6 +138,7 @@ impl<'a> Translator<'a> {
         let translation =
             translate(&self.project, &self.inputs).map_err(|problems| reporter.refusal(problems))?;
         self.notes = translation.notes;
+        self.notes.extend(self.adoption.iter().flat_map(|adoption| adoption.renamed_paths(&self.project)));
         let mut target = Target { application: self.project.name.clone(), services: BTreeMap::new() };
         let mut contents: BTreeMap<String, Contents> = BTreeMap::new();
         for (name, mut translated) in translation.services {
@@ -159,7 +159,7 @@ impl<'a> Translator<'a> {
             target = self.with_others_as_they_run(target, reporter)?;
         }
         let words: Vec<&str> = services.iter().map(String::as_str).collect();
-        let flag = self.adoption.is_some().then_some("--adopt");
+        let flag = self.adoption.is_some().then_some(ADOPT);
         Ok(Request {
             commit: self.commit.clone(),
             runs_jobs: true,

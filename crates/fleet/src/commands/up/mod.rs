@@ -140,14 +140,7 @@ pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Con
     {
         backup::before_upgrade(member, output)?;
     }
-    let with_proxy: Vec<usize> =
-        all.iter().copied().filter(|at| wants_proxy(*at) && facts[*at].docker).collect();
-    fleet.on(
-        &with_proxy,
-        |number, machine| machine.defer_proxy(!facts[number].has_proxy()),
-        Clone::clone,
-        output,
-    );
+    defer_proxies(&mut fleet, &facts, wants_proxy, output);
     let may_change_later =
         has_scheduler || federation.restarts_agents() || all.iter().any(|at| network.changes(*at));
     let done = fleet.on(
@@ -180,6 +173,22 @@ pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Con
     let completion =
         Completion { facts, protection, federation, network, signers, restore, unchanged, proxies };
     completion.run(&mut fleet, machines, &options, output)
+}
+
+/// Lets each new proxy wait while Compose has its ports.
+fn defer_proxies(
+    fleet: &mut Fleet,
+    facts: &[Facts],
+    wants_proxy: impl Fn(usize) -> bool,
+    output: &mut dyn Console,
+) {
+    let numbers: Vec<usize> = (0..facts.len()).filter(|at| wants_proxy(*at) && facts[*at].docker).collect();
+    fleet.on(
+        &numbers,
+        |number, machine| machine.defer_proxy(!facts[number].has_proxy()),
+        Clone::clone,
+        output,
+    );
 }
 
 /// Refuses ACME settings that could have no effect.
