@@ -72,8 +72,8 @@ SYSTEM_TESTS := system::
 .PHONY: up build test test-system test-unit test-simulations test-it test-it-quick test-it-system test-cluster test-apps test-upgrade \
   test-slow test-slow-lib test-slow-it test-slow-cluster test-program link-static test-image test-package slow-tools \
   test-matrix test-matrix-it test-matrix-upgrade test-systems test-haproxy release-check last-release old-program test-old-program dependencies \
-  compile-tests compile-unit compile-it node-image needrestart-image system-images simulate simulate-mutants lint doc docs fmt \
-  release image deb dist dist-files regenerate screenshot bench fuzz fuzz-build \
+  compile-tests compile-unit compile-it node-image needrestart-image stack-images system-images simulate simulate-mutants \
+  lint doc docs fmt release image deb dist dist-files regenerate screenshot bench fuzz fuzz-build \
   build-tools quick-tools test-tools postgres test-clients cross-tools bench-tools bench-network-tools fuzz-tools \
   soak soak-simulations soak-storage soak-processes soak-fuzz
 
@@ -172,7 +172,7 @@ test-it-system: test-tools $(if $(FILTER),$(SLOW_IT_NEEDS)) test-image
 	$(call floods-alone,$(FLOODS) $(call skip-slow,it))
 
 CLUSTER_NEEDS := test-tools node-image test-old-program
-SLOW_CLUSTER_NEEDS := needrestart-image
+SLOW_CLUSTER_NEEDS := needrestart-image stack-images
 
 # Tests clusters of machines that run in containers, each with systemd, Docker and etcd. ARGS=--nocapture prints how long each step took.
 # An idle cluster needs CPU time too, so more threads would make the run longer on two cores.
@@ -281,6 +281,14 @@ node-image: test-tools
 # The gate's images lack needrestart, because it needs Perl and binutils.
 needrestart-image: test-tools
 	$(BUILD_NODE) $(NODE_IMAGE)-needrestart bookworm needrestart
+
+# The images of WordPress, RabbitMQ and Traefik, which tests/cluster imports into its machines.
+TRAEFIK := $(filter traefik=%,$(CLIENTS))
+TRAEFIK_INSTALLED := target/traefik/$(subst =,-,$(TRAEFIK))
+$(TRAEFIK_INSTALLED):
+	$(call conda,$(TRAEFIK))
+stack-images: test-tools $(TRAEFIK_INSTALLED)
+	$(SUDO) tests/cluster/deployments/stacks/images/build target/stack-images target/traefik/bin/traefik
 
 PODMAN := podman,crun,netavark,aardvark-dns,catatonit,nftables
 system-images: node-image
