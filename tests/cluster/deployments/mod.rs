@@ -13,6 +13,7 @@ mod outcomes;
 mod postgres;
 mod project;
 mod signatures;
+mod stacks;
 mod traffic;
 
 use std::os::unix::fs::symlink;
