@@ -3,6 +3,7 @@
 //! The images consist of packages from Debian and conda-forge. Their entry points and metadata follow the official images.
 
 mod rabbitmq;
+mod traefik;
 
 use std::path::Path;
 use std::process::Command;
