@@ -4,6 +4,7 @@
 
 mod rabbitmq;
 mod traefik;
+mod wordpress;
 
 use std::path::Path;
 use std::process::Command;
