@@ -176,9 +176,16 @@ impl<'a> Blog<'a> {
         self.check("a failed adoption");
         self.assert_compose_serves();
         self.project.run("rm blog/compose.override.yaml");
+
+        // The containers have their restart policies again, and the proxy does not take their port at boot.
+        self.server.reboot();
+        self.check("a reboot after the failed adoption");
+        self.assert_compose_serves();
     }
 
     fn adopt(&mut self) {
+        // The server's agent may still be starting after the reboot.
+        self.server.shell("corediscover network status --wait 4m");
         self.project.run("cd blog; corediscover deploy --adopt");
         self.check("the adoption");
         self.assert_cluster_serves("first");
@@ -193,6 +200,9 @@ impl<'a> Blog<'a> {
             corediscover deploy",
         );
         self.check("an update");
+        for service in ["db", "wordpress"] {
+            assert_has(&self.project.run(&format!("cd blog; corediscover app exec {service} env")), "TZ=UTC");
+        }
         self.assert_cluster_serves("second");
     }
 
