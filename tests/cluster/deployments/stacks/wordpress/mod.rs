@@ -64,10 +64,13 @@ fn posts_and_uploads_survive_an_adoption_and_the_return_to_compose() {
     blog.form_the_cluster();
     blog.deploy_without_adopting();
     blog.fail_to_adopt();
+    // The failure must not leave an application that a plain deployment would start on the data that Compose uses.
+    blog.deploy_without_adopting();
     blog.adopt();
     blog.update();
     blog.reboot();
     blog.return_to_compose();
+    blog.deploy_without_adopting();
 }
 
 struct Blog<'a> {
@@ -181,11 +184,11 @@ impl<'a> Blog<'a> {
         self.server.reboot();
         self.check("a reboot after the failed adoption");
         self.assert_compose_serves();
+        // Compose may serve before the agent is ready for the next command.
+        self.server.shell_until("corediscover network status --wait 4m", &|_| true);
     }
 
     fn adopt(&mut self) {
-        // The server's agent may still be starting after the reboot.
-        self.server.shell("corediscover network status --wait 4m");
         self.project.run("cd blog; corediscover deploy --adopt");
         self.check("the adoption");
         self.assert_cluster_serves("first");
