@@ -1,5 +1,6 @@
 //! The scheduler on whole machines.
 
+mod adoption;
 mod application;
 mod compose;
 mod containers;

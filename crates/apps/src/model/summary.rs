@@ -12,7 +12,7 @@ use corediscover_scheduler::model::progress::{Progress, progress};
 use serde::Serialize;
 
 use super::machine_request::ContainerReport;
-use super::record::{Outcome, Record, Revision};
+use super::record::{Record, Revision};
 use super::restart::STAND_IN;
 use super::snapshot::Snapshot;
 

@@ -80,7 +80,8 @@ pub(super) fn find(
     }
     if !is_requested {
         let was_removed = record.revisions.is_empty() && snapshot.anchors(application).next().is_some();
-        if was_removed && found.iter().flat_map(|one| &one.containers).all(|container| container.is_replaced) {
+        if was_removed && found.iter().flat_map(|one| &one.containers).all(|container| container.is_replaced)
+        {
             return Ok(Found::Replaced(adoption.clone()));
         }
         return Err(fault(

@@ -162,7 +162,10 @@ fn settings(container: &Value) -> BTreeMap<String, Value> {
     }
     for (network, endpoint) in entries(&container["NetworkSettings"]["Networks"]) {
         if network.ends_with("_fixed") {
-            settings.insert("fixed addresses".to_owned(), json!([endpoint["IPAMConfig"], endpoint["MacAddress"]]));
+            settings.insert(
+                "fixed addresses".to_owned(),
+                json!([endpoint["IPAMConfig"], endpoint["MacAddress"]]),
+            );
         }
     }
     for mount in items(&container["Mounts"]) {

@@ -1,0 +1,69 @@
+//! A project of Compose is adopted, and its data follows a move and outlives `app rm`.
+
+use super::project::Project;
+use super::{assert_has, boot};
+use crate::host::Host as _;
+use crate::machines::{Machine, Network};
+use crate::story::import_busybox;
+
+const IMAGE: &str = "localhost/database:1";
+const COMPOSE_FILE: &str = "name: shop
+services:
+  db:
+    image: localhost/database:1
+    init: true
+    restart: always
+    command: [sleep, 1d]
+    volumes: ['./uploads:/uploads']
+";
+const REPLICA: &str = "app.shop.db.1";
+
+/// Appends a row to a file in the anonymous volume and to one in the directory. Asserts that both have all rows.
+#[track_caller]
+fn append(machine: &Machine, container: &str, row: usize) {
+    let script =
+        format!("for file in /data/rows /uploads/rows; do echo {row} >>$file; echo $(cat $file); done");
+    machine.until(&["docker", "exec", container, "sh", "-c", "true"], |_| true);
+    let rows = (1..=row).map(|row| row.to_string()).collect::<Vec<_>>().join(" ");
+    assert_eq!(machine.run(&["docker", "exec", container, "sh", "-c", &script]), format!("{rows}\n{rows}"));
+}
+
+#[test]
+fn adopted_data_follows_a_move_and_outlives_the_application() {
+    let network = Network::new(66);
+    let machines = boot(&network, [1, 2]);
+    let [server, other] = &machines;
+    for machine in &machines {
+        import_busybox(machine, IMAGE, &["VOLUME /data"]);
+    }
+    let compose = std::fs::read(crate::compose::program()).unwrap();
+    server.write("/usr/local/lib/docker/cli-plugins/docker-compose", &compose);
+    server.write("/srv/shop/compose.yaml", COMPOSE_FILE.as_bytes());
+    server.shell("cd /srv/shop && docker compose up -d");
+    append(server, "shop-db-1", 1);
+
+    let project = Project::new(&machines);
+    project.form_cluster();
+    project.write(&COMPOSE_FILE.replace("1d", "2d"));
+    assert_has(&project.refusal("corediscover deploy"), "--adopt");
+    let plan = project.run("corediscover deploy --adopt --dry-run");
+    assert_has(&plan, "command");
+    assert_has(&plan, "/srv/shop/uploads");
+    append(server, "shop-db-1", 2);
+
+    project.run("corediscover deploy --adopt");
+    append(server, REPLICA, 3);
+    project.run(&format!("corediscover app move db {}", other.name));
+    append(other, REPLICA, 4);
+
+    // Compose's stopped container and the outdated copies are still on the server.
+    project.run("corediscover app rm");
+    assert_has(&project.refusal("corediscover deploy --adopt"), "deploy without --adopt");
+    project.run("corediscover deploy");
+    append(other, REPLICA, 5);
+
+    project.run(&format!("corediscover app move db {}", server.name));
+    project.run("corediscover app rm");
+    server.shell("cd /srv/shop && docker compose up -d --force-recreate");
+    append(server, "shop-db-1", 6);
+}
