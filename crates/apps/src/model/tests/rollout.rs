@@ -21,7 +21,7 @@ struct Run {
     failure: Option<Failure>,
 }
 
-/// Each tick takes a second. A unit reaches the state `outcome` three turns after its launch.
+/// Each tick takes a second. A unit reaches the state `outcome` three ticks after its launch.
 fn roll_out(target: &Target, snapshot: &Snapshot, outcome: Health) -> Run {
     let mut rollout = Rollout::new(&plan(target, snapshot), target, snapshot, Duration::from_mins(5));
     let (mut overview, mut run, mut starting) = (snapshot.overview.clone(), Run::default(), Vec::new());
