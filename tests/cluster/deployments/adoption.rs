@@ -63,7 +63,22 @@ fn adopted_data_follows_a_move_and_outlives_the_application() {
     append(other, REPLICA, 5);
 
     project.run(&format!("corediscover app move db {}", server.name));
+    compose_cannot_run_a_second_database(&project, server);
     project.run("corediscover app rm");
     server.shell("cd /srv/shop && docker compose up -d --force-recreate");
     append(server, "shop-db-1", 6);
+
+    server.shell("systemctl disable --now corediscover-proxy");
+    project.write(&format!("{COMPOSE_FILE}    ports: ['8080:80']"));
+    assert_has(&project.refusal("corediscover deploy --adopt"), "the proxy is not enabled");
+    append(server, "shop-db-1", 7);
+}
+
+fn compose_cannot_run_a_second_database(project: &Project, server: &Machine) {
+    let errors = server.shell("cd /srv/shop && ! docker compose up -d 2>&1");
+    assert_has(&errors, "replaced-by-corediscover");
+    server.shell("cd /srv/shop && docker compose up -d --force-recreate");
+    let state = "docker inspect --format '{{.State.Status}} {{.State.ExitCode}} {{.HostConfig.RestartPolicy.Name}}' shop-db-1";
+    server.shell_until(state, &|state| state == "exited 137 no");
+    assert_has(&project.run("corediscover app logs db"), "killed Compose's container shop-db-1");
 }

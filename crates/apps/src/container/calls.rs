@@ -57,7 +57,7 @@ pub async fn call(input: impl io::Read) -> anyhow::Result<Reply> {
         Call::FindResources { resources } => reply.resources = find(resources).await?,
         Call::FindProject { project } => {
             reply.containers = compose_project::find(&connect().await?, checked(&project)?).await?;
-            reply.has_waiting_proxy = compose_project::has_waiting_proxy();
+            reply.has_enabled_proxy = compose_project::has_enabled_proxy().await;
         }
         Call::StopProject { project, containers } => {
             compose_project::stop(&connect().await?, checked(&project)?, &containers).await?;

@@ -8,21 +8,19 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use bollard::Docker;
 use bollard::models::{
-    ContainerInspectResponse, ContainerUpdateBody, MountPoint, RestartPolicy, RestartPolicyNameEnum,
+    ContainerInspectResponse, ContainerUpdateBody, MountPoint, NetworkConnectRequest,
+    NetworkDisconnectRequest, RestartPolicy, RestartPolicyNameEnum,
 };
 use bollard::query_parameters::{ListContainersOptions, ListNetworksOptions};
 use corediscover_catalog::network::DOCKER_LABEL;
 use corediscover_fleet::model::waiting_proxy::{self, DROP_IN};
 use corediscover_host::files::{MODE_PRIVATE, MODE_PUBLIC, read_if_there, remove_if_there, write_atomic};
-use corediscover_host::hint::fault;
 use corediscover_host::program;
 use corediscover_host::versioned::Format;
-use corediscover_scheduler::model::guard::GuardedStores;
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
 use super::data_directory::close_data_directory;
-use super::stop::writes_to;
 use super::{NOT_FOUND, has_status, sync};
 use crate::model::adoption::{ComposeContainer, ComposeMount};
 use crate::model::changes::{command_digest, variable_digests};
@@ -33,6 +31,8 @@ use crate::model::local::DATA_DIRECTORY;
 const FORMAT: Format = Format::new(1);
 /// A larger directory is not compared with the workstation's.
 const NAMES_MAX: usize = 2000;
+/// Docker lets a stopped container join a network that does not exist, and then refuses to start it. Its error has this name.
+const BLOCKING_NETWORK: &str = "this-container-was-replaced-by-corediscover";
 const SYSTEMCTL_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The state before an adoption, in `/var/lib/apps/.adopted/PROJECT.json`.
@@ -93,30 +93,6 @@ async fn inspect_all(docker: &Docker, project: &str) -> anyhow::Result<Vec<Conta
         .context("cannot inspect Compose's containers")
 }
 
-/// Fails while a container that Compose has started for the same project writes to the unit's data.
-pub(super) async fn refuse_second_writer(
-    docker: &Docker,
-    project: &str,
-    stores: &GuardedStores,
-) -> anyhow::Result<()> {
-    if stores.owned.is_empty() {
-        return Ok(());
-    }
-    let filters = Some(label_filter(vec![format!("{COMPOSE_PROJECT}={project}"), COMPOSE_HASH.to_owned()]));
-    let running = docker
-        .list_containers(Some(ListContainersOptions { filters, ..ListContainersOptions::default() }))
-        .await;
-    for container in running.context("cannot list the containers")? {
-        if container.mounts.iter().flatten().any(|mount| writes_to(mount, stores)) {
-            let name = container.names.unwrap_or_default().pop().unwrap_or_default();
-            let reason =
-                format!("Compose's container {} writes to the same data", name.trim_start_matches('/'));
-            return Err(fault(reason, "run `docker compose stop` on this machine"));
-        }
-    }
-    Ok(())
-}
-
 fn name_of(container: &ContainerInspectResponse) -> String {
     container.name.as_deref().unwrap_or_default().trim_start_matches('/').to_owned()
 }
@@ -126,8 +102,12 @@ fn is_running(container: &ContainerInspectResponse) -> bool {
     container.state.as_ref().is_some_and(|state| state.running == Some(true))
 }
 
-pub(super) fn has_waiting_proxy() -> bool {
+fn has_waiting_proxy() -> bool {
     Path::new(DROP_IN).exists()
+}
+
+pub(super) async fn has_enabled_proxy() -> bool {
+    systemctl(&["is-enabled", waiting_proxy::UNIT]).await.is_ok()
 }
 
 pub(super) async fn find(docker: &Docker, project: &str) -> anyhow::Result<Vec<ComposeContainer>> {
@@ -140,6 +120,7 @@ pub(super) async fn find(docker: &Docker, project: &str) -> anyhow::Result<Vec<C
         let (config, network) =
             (container.config.unwrap_or_default(), container.network_settings.unwrap_or_default());
         let mut networks: BTreeSet<String> = network.networks.unwrap_or_default().into_keys().collect();
+        networks.remove(BLOCKING_NETWORK);
         networks.retain(|name| cluster_networks.iter().all(|other| other.name.as_ref() != Some(name)));
         let bindings = network.ports.unwrap_or_default().into_values().flatten().flatten();
         let mounts = container
@@ -212,6 +193,11 @@ async fn set_restart_policy(
         .await
 }
 
+pub(super) async fn disable_restarts(docker: &Docker, id: &str) -> Result<(), bollard::errors::Error> {
+    let never = RestartPolicy { name: Some(RestartPolicyNameEnum::NO), maximum_retry_count: Some(0) };
+    set_restart_policy(docker, id, Some(never)).await
+}
+
 /// Each container gets its own signal and grace period.
 pub(super) async fn stop(docker: &Docker, project: &str, names: &[String]) -> anyhow::Result<()> {
     let (mut before, all) = (Before::read(project)?, inspect_all(docker, project).await?);
@@ -233,9 +219,12 @@ pub(super) async fn stop(docker: &Docker, project: &str, names: &[String]) -> an
     close_data_directory(docker).await?;
     before.write(project)?;
     let stop_one = async |id: &String| {
-        let never = RestartPolicy { name: Some(RestartPolicyNameEnum::NO), maximum_retry_count: Some(0) };
-        set_restart_policy(docker, id, Some(never)).await?;
-        docker.stop_container(id, None).await
+        disable_restarts(docker, id).await?;
+        docker.stop_container(id, None).await?;
+        // If Docker refuses this, the supervisors still kill the container when it starts on their data.
+        let request = NetworkConnectRequest { container: id.clone(), endpoint_config: None };
+        drop(docker.connect_network(BLOCKING_NETWORK, request).await);
+        anyhow::Ok(())
     };
     try_join_all(ids.iter().map(stop_one)).await.map(drop).context("cannot stop Compose's containers")
 }
@@ -262,7 +251,7 @@ pub(super) async fn release_proxy(docker: &Docker, project: &str) -> anyhow::Res
 pub(super) async fn restore(docker: &Docker, project: &str) -> anyhow::Result<()> {
     let before = Before::read(project)?;
     // The proxy keeps a port open for a while after its service is gone.
-    let has_proxy = systemctl(&["is-enabled", waiting_proxy::UNIT]).await.is_ok();
+    let has_proxy = has_enabled_proxy().await;
     if before.has_waiting_proxy {
         write_atomic(DROP_IN.as_ref(), waiting_proxy::drop_in().as_bytes(), MODE_PUBLIC)?;
         systemctl(&["daemon-reload"]).await?;
@@ -270,6 +259,9 @@ pub(super) async fn restore(docker: &Docker, project: &str) -> anyhow::Result<()
     let mut failures = Vec::from_iter(sync::take_back(project).err().map(|error| format!("{error:#}")));
     let mut has_stopped_proxy = false;
     for StoppedContainer { id, was_running, restart_policy } in before.containers.into_iter().rev() {
+        // The container may not have joined the network. Any other failure shows when it starts.
+        let request = NetworkDisconnectRequest { container: id.clone(), force: Some(true) };
+        drop(docker.disconnect_network(BLOCKING_NETWORK, request).await);
         let mut result = set_restart_policy(docker, &id, restart_policy).await;
         if was_running && result.is_ok() {
             result = docker.start_container(&id, None).await;

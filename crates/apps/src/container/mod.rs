@@ -16,6 +16,7 @@ mod output;
 mod ownership;
 mod pinned_directory;
 mod requests;
+mod second_writer;
 mod sent_files;
 mod sources;
 mod stop;

@@ -22,9 +22,9 @@ use jiff::Timestamp;
 use nix::sys::signal::Signal;
 use tokio::time::sleep;
 
-use super::compose_project::refuse_second_writer;
 use super::draining::drain;
 use super::output::Attachment;
+use super::second_writer::SecondWriters;
 use super::stop::{kill_if_running, stop_container, stop_other_writers};
 use super::watch::{DRAIN_TIME, Watcher, until_connected};
 use super::{
@@ -146,9 +146,17 @@ impl<'a> Supervisor<'a> {
             self.console.note(&format!("warning: cannot record the data yet: {}", causes(&error)));
         }
 
+        let second_writers = SecondWriters {
+            docker: docker.clone(),
+            application: self.name.application,
+            stores: &self.stores,
+        };
         let is_stopping = Cell::new(false);
         let stopping = async {
-            stop.await;
+            tokio::select! {
+                _ = stop => {}
+                never = second_writers.kill_on_start(|line| self.console.note(line)) => match never {},
+            }
             is_stopping.set(true);
             if let Some(process) = &process {
                 drain(&unit, process, &self.description, self.console).await;
@@ -194,7 +202,9 @@ impl<'a> Supervisor<'a> {
         sent_files::copy_to_disk(&docker, &name, &mut file).await?;
         sources::check_volume_settings(&docker, &file).await?;
         sources::provide_mounts(&docker, &name, &file).await?;
-        refuse_second_writer(&docker, name.application, &self.stores).await?;
+        SecondWriters { docker: docker.clone(), application: name.application, stores: &self.stores }
+            .refuse()
+            .await?;
         stop_other_writers(&docker, &name.unit(), &self.stores).await?;
         let stores_logs = file.stores_logs();
         // Docker creates the missing sources of mounts, so the container is created only after the guard's check.

@@ -64,8 +64,8 @@ impl ComposeMount {
 pub struct Adoption {
     pub node: String,
     pub containers: Vec<ComposeContainer>,
-    /// Whether the proxy of the machine waits for the ports of these containers.
-    pub has_waiting_proxy: bool,
+    /// Whether the machine has a proxy that can take over the ports of these containers.
+    pub has_enabled_proxy: bool,
 }
 
 /// A mount of one of Compose's containers.

@@ -40,7 +40,7 @@ impl Surroundings {
         if let Some(facts) = self.machines.get_mut(&adoption.node) {
             let is_freed = |port: u16| adoption.running().any(|container| container.ports.contains(&port));
             facts.listeners.retain(|listener| !is_freed(listener.socket.port));
-            facts.has_proxy |= adoption.has_waiting_proxy;
+            facts.has_proxy |= adoption.has_enabled_proxy;
         }
     }
 }

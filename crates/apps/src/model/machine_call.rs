@@ -19,7 +19,7 @@ pub enum Call {
     FinishSync { application: String, units: Vec<String> },
     /// Returns [`Reply::resources`].
     FindResources { resources: BTreeSet<Resource> },
-    /// Returns [`Reply::containers`] and [`Reply::has_waiting_proxy`].
+    /// Returns [`Reply::containers`] and [`Reply::has_enabled_proxy`].
     FindProject { project: String },
     /// Stops containers of Compose, and keeps Docker from starting them again.
     StopProject { project: String, containers: Vec<String> },
@@ -45,7 +45,7 @@ pub struct Reply {
     pub contents: BTreeMap<String, Contents>,
     pub resources: BTreeSet<Resource>,
     pub containers: Vec<ComposeContainer>,
-    pub has_waiting_proxy: bool,
+    pub has_enabled_proxy: bool,
     pub missing_bundles: BTreeSet<String>,
     pub warnings: Vec<String>,
 }

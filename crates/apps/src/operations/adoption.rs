@@ -13,10 +13,12 @@ use super::submission::Signed;
 use super::{data, diagnosis};
 use crate::model::adoption::Adoption;
 use crate::model::compose::Project;
+use crate::model::exposure::Exposure;
 use crate::model::machine_call::Call;
 use crate::model::record::{Record, Revision};
 use crate::model::rollout::Rollout;
 use crate::model::snapshot::Snapshot;
+use crate::model::target::Target;
 use crate::model::translate::UPGRADE;
 use crate::model::{enumerate, machine_request};
 
@@ -109,7 +111,7 @@ fn search(remote: &Remote<'_>, application: &str, snapshot: &Snapshot) -> anyhow
             found.push(Adoption {
                 node,
                 containers: reply.containers,
-                has_waiting_proxy: reply.has_waiting_proxy,
+                has_enabled_proxy: reply.has_enabled_proxy,
             });
         }
     }
@@ -130,6 +132,21 @@ impl Takeover {
 
     fn host<'a>(&self, remote: &Remote<'a>, snapshot: &Snapshot) -> anyhow::Result<&'a dyn Host> {
         remote.machine(&snapshot.overview, &self.adoption.node)
+    }
+
+    /// Fails if nothing would serve the ports that Compose's containers give up.
+    pub(super) fn check_proxy(&self, target: &Target) -> anyhow::Result<()> {
+        let mut exposures = target.services.values().flat_map(|service| &service.description.exposures);
+        if self.adoption.has_enabled_proxy || exposures.all(Exposure::is_host) {
+            return Ok(());
+        }
+        Err(fault(
+            format!(
+                "the proxy is not enabled on {}, so the published ports would close there",
+                self.adoption.node
+            ),
+            "run `corediscover fleet up --apps` with the cluster's hosts first",
+        ))
     }
 
     /// The outage begins here.

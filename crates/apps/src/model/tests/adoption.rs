@@ -37,7 +37,7 @@ fn container(service: &str, mounts: &[&str]) -> ComposeContainer {
 }
 
 fn adoption(containers: Vec<ComposeContainer>) -> Adoption {
-    Adoption { node: "host-1".to_owned(), containers, has_waiting_proxy: false }
+    Adoption { node: "host-1".to_owned(), containers, has_enabled_proxy: false }
 }
 
 fn deploy_web(project: &Project, adoption: &Adoption, earlier: Vec<Description>) -> String {

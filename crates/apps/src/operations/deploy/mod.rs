@@ -118,6 +118,9 @@ pub(super) fn deploy(
     {
         return Err(refusal(problem.clone()).context(UNCHANGED));
     }
+    if let Some(takeover) = &checked.request.adoption {
+        takeover.check_proxy(&checked.request.target).context(UNCHANGED)?;
+    }
     let remote = Remote::new(connection)?;
     reporter.refuse(checked.unselected_sharers(&remote)).context(UNCHANGED)?;
     note_neighbours_and_upgrades(&checked, reporter);
