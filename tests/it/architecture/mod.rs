@@ -109,7 +109,12 @@ const PLACES: &[(&str, &[&str])] = &[
     ),
     (
         "TcpListener::bind(",
-        &["crates/http/src/transport/listeners.rs", "crates/provision/src/server.rs", "crates/proxy/src/"],
+        &[
+            "crates/http/src/transport/listeners.rs",
+            "crates/provision/src/server.rs",
+            "crates/proxy/src/",
+            "crates/apps/src/container/calls.rs",
+        ],
     ),
     (
         "UdpSocket::bind(",
