@@ -4,6 +4,7 @@ use super::project::Project;
 use super::{assert_has, boot};
 use crate::host::Host as _;
 use crate::machines::{Machine, Network};
+use crate::manual;
 use crate::story::import_busybox;
 
 const IMAGE: &str = "localhost/database:1";
@@ -43,15 +44,18 @@ fn adopted_data_follows_a_move_and_outlives_the_application() {
     append(server, "shop-db-1", 1);
 
     let project = Project::new(&machines);
-    project.form_cluster();
+    let [form_cluster] = manual::lines("2. Create the cluster");
+    let [dry_run, adopt] = manual::lines("3. Adopt the project");
+    let [remove, close_ports, start_compose] = manual::lines("The way back");
+    project.run(&form_cluster.replace("host-3", "--wait 4m"));
     project.write(&COMPOSE_FILE.replace("1d", "2d"));
     assert_has(&project.refusal("corediscover deploy"), "--adopt");
-    let plan = project.run("corediscover deploy --adopt --dry-run");
+    let plan = project.run(&dry_run);
     assert_has(&plan, "command");
     assert_has(&plan, "/srv/shop/uploads");
     append(server, "shop-db-1", 2);
 
-    project.run("corediscover deploy --adopt");
+    project.run(&adopt);
     append(server, REPLICA, 3);
     project.run(&format!("corediscover app move db {}", other.name));
     append(other, REPLICA, 4);
@@ -64,11 +68,10 @@ fn adopted_data_follows_a_move_and_outlives_the_application() {
 
     project.run(&format!("corediscover app move db {}", server.name));
     compose_cannot_run_a_second_database(&project, server);
-    project.run("corediscover app rm");
-    server.shell("cd /srv/shop && docker compose up -d --force-recreate");
+    project.run(&remove);
+    server.shell(&format!("cd /srv/shop && {} && {start_compose}", close_ports.trim_start_matches("sudo ")));
     append(server, "shop-db-1", 6);
 
-    server.shell("systemctl disable --now corediscover-proxy");
     project.write(&format!("{COMPOSE_FILE}    ports: ['8080:80']"));
     assert_has(&project.refusal("corediscover deploy --adopt"), "the proxy is not enabled");
     append(server, "shop-db-1", 7);

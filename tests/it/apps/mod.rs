@@ -79,8 +79,16 @@ fn missing_or_old_compose_is_reported_with_the_package_to_install() {
 
 #[test]
 fn the_comparison_with_compose_covers_every_used_key() {
-    // Compose 2.26 lacks the first two, and the others depend on the processor, the kernel or the file system.
-    let untestable = ["gpus", "label_file", "platform", "cpu_rt_period", "cpu_rt_runtime", "storage_opt"];
+    // Compose 2.26 lacks the first two, and Docker 20.10 the third. The others depend on the processor, the kernel or the file system.
+    let untestable = [
+        "gpus",
+        "label_file",
+        "networks.*.mac_address",
+        "platform",
+        "cpu_rt_period",
+        "cpu_rt_runtime",
+        "storage_opt",
+    ];
     let fixture = fs::read_to_string(repository().join("tests/fixtures/apps-1/keys.yaml")).unwrap();
     let page = keys::reference();
     let rows = page.lines().filter_map(|row| Some(row.split_once("| used |")?.0));

@@ -162,10 +162,7 @@ fn settings(container: &Value) -> BTreeMap<String, Value> {
     }
     for (network, endpoint) in entries(&container["NetworkSettings"]["Networks"]) {
         if network.ends_with("_fixed") {
-            settings.insert(
-                "fixed addresses".to_owned(),
-                json!([endpoint["IPAMConfig"], endpoint["MacAddress"]]),
-            );
+            settings.insert("fixed addresses".to_owned(), endpoint["IPAMConfig"].clone());
         }
     }
     for mount in items(&container["Mounts"]) {
@@ -211,8 +208,8 @@ fn apply_intended_differences(
         }
     }
     // Programs such as RabbitMQ name their data after the host, so a pinned replica keeps its name.
-    if service == "storage" {
-        settings.insert("Hostname".to_owned(), format!("{project}-storage-1").into());
+    if ["storage", "fixed"].contains(&service) {
+        settings.insert("Hostname".to_owned(), format!("{project}-{service}-1").into());
     }
     // The proxy opens this port on every machine.
     if service == "proxied" {

@@ -127,6 +127,9 @@ impl<'a> Builder<'a> {
             auxiliary_addresses: pool.aux_addresses,
         });
         let Endpoint { ipv4_address, ipv6_address, link_local_ips, mac_address, .. } = endpoint;
+        if mac_address.is_some() {
+            self.note("networks", "a `mac_address` needs Docker 25 or later on the machine");
+        }
         let addresses = EndpointIpamConfig { ipv4_address, ipv6_address, link_local_ips };
         self.container.machine_networks.push(MachineNetwork {
             definition: NetworkCreateRequest {
