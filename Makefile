@@ -44,7 +44,7 @@ EMULATOR = /usr/bin/qemu-$(ARCH)*:$(or $(shell apt-cache pkgnames qemu-user-stat
 # The packages of `make test`. Both Debian and Ubuntu must have them.
 QUICK_TOOLS := etcd:etcd-server etcdctl:etcd-client dig:bind9-dnsutils haproxy:haproxy curl:curl openssl:openssl faketime:faketime \
   systemd-analyze:systemd bash:bash dash:dash busybox:busybox-static ssh-keygen:openssh-client script:bsdutils groff:groff-base \
-  git:git hostname:hostname /bin/kill:procps pebble:pebble age:age
+  git:git hostname:hostname /bin/kill:procps pebble:pebble age:age shellcheck:shellcheck
 SYSTEM_TOOLS := ip:iproute2 iptables:iptables mkfs.ext4:e2fsprogs unshare:util-linux nsenter:util-linux setpriv:util-linux \
   mmdebstrap:mmdebstrap cloud-init:cloud-init ignition-validate:ignition vagrant:vagrant ruby:ruby docker-compose:docker-compose \
   sshd:openssh-server xz:xz-utils dbus-daemon:dbus-daemon chromium:chromium redis-server:redis-server docker-registry:docker-registry \
@@ -73,7 +73,7 @@ SYSTEM_TESTS := system::
   test-slow test-slow-lib test-slow-it test-slow-cluster test-program link-static test-image test-package slow-tools \
   test-matrix test-matrix-it test-matrix-upgrade test-systems test-haproxy release-check last-release old-program test-old-program dependencies \
   compile-tests compile-unit compile-it node-image needrestart-image stack-images system-images simulate simulate-mutants \
-  lint doc docs fmt release image deb dist dist-files regenerate screenshot bench fuzz fuzz-build \
+  lint lint-scripts doc docs fmt release image deb dist dist-files regenerate screenshot bench fuzz fuzz-build \
   build-tools quick-tools test-tools postgres test-clients cross-tools bench-tools bench-network-tools fuzz-tools \
   soak soak-simulations soak-storage soak-processes soak-fuzz
 
@@ -331,9 +331,13 @@ soak-fuzz:
 	@$(MAKE) --no-print-directory fuzz SECONDS=$$(($(MINUTES) * 12))
 
 # The tests enable features that the shipped binary lacks, so the second command checks that it compiles without them.
-lint: build-tools
+lint: build-tools lint-scripts
 	cargo clippy --locked --all-targets --all-features -- --deny warnings
 	cargo check --locked --package corediscover --bin corediscover
+
+lint-scripts:
+	$(call need,shellcheck:shellcheck)
+	tests/shellcheck
 
 # Private items are included, so that the links in their comments are checked too.
 doc: build-tools

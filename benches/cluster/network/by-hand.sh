@@ -1,3 +1,4 @@
+#!/bin/sh
 # Sets up one end of a WireGuard tunnel, and the Docker network `by-hand`, without corediscover. The private key is in
 # /run/by-hand.key.
 implementation=$1 mtu=$2 block=$3 peer_block=$4 peer_address=$5 peer_key=$6

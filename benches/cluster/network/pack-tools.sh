@@ -1,3 +1,4 @@
+#!/bin/sh
 # Copies this machine's iperf3 and wg into the directory $1, with their libraries and the dynamic loader, so that they
 # run in an empty container and with any version of glibc.
 for name in iperf3 wg; do

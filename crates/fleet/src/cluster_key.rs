@@ -13,11 +13,7 @@ use crate::model::formation::NEXT_KEY_FILE;
 pub const KEY_FILE: &str = "/etc/corediscover/cluster-key";
 const KEY_MODE: &str = "0600";
 
-/// Prints the agent's keyring, or the initial key file if the agent has never started. Contains no user input.
-const SCRIPT: &str = r#"for file in /var/lib/private/corediscover/keyring.json /var/lib/corediscover/keyring.json \
-  /etc/corediscover/cluster-key; do
-  if [ -f "$file" ]; then cat "$file"; exit; fi
-done"#;
+const SCRIPT: &str = include_str!("scripts/print-keyring.sh");
 
 /// The relevant part of the agent's `keyring.json`.
 #[derive(Deserialize)]

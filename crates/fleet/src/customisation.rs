@@ -11,14 +11,7 @@ use super::Machine;
 use crate::model::formation::Customisation;
 use crate::model::waiting_proxy;
 
-/// Prints [`Customisation::additions`]. The names of our own drop-ins begin with `corediscover-`.
-const ADDITIONS_SCRIPT: &str = r#"for file in /etc/systemd/system/corediscover-*.service.d/*.conf; do
-  case ${file##*/} in corediscover-*) ;; *) [ -e "$file" ] && echo "$file" ;; esac
-done
-for unit in corediscover-template.service corediscover-reboot.service; do
-  [ -L /etc/systemd/system/multi-user.target.wants/$unit ] && echo $unit
-done
-exit 0"#;
+const ADDITIONS_SCRIPT: &str = include_str!("scripts/list-additions.sh");
 /// Whether the unit file $1 lacks the word $2. The file is missing if a package has the unit, and empty if it is masked.
 const LACKS_SCRIPT: &str = r#"[ -s "$1" ] && ! grep -q "$2" "$1""#;
 

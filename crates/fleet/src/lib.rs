@@ -13,7 +13,7 @@
 //! | the other modules | the remote operations, as methods of [`Machine`] |
 //!
 //! A machine's state is read by probes, which are read-only shell scripts (`model/probe.rs`). To read another fact,
-//! add a named field to the probe's `SCRIPT` and read it in the parser below that script.
+//! add a named field to the probe in `scripts/probes`, and read it in the module that includes that file.
 
 mod access;
 pub mod cluster_key;

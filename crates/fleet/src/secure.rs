@@ -20,10 +20,7 @@ use crate::model::securing::{Installation, Member, Peer, SCRIPT};
 
 /// Succeeds if the directory $1 has all the files in the remaining arguments.
 const HAS_FILES: &str = r#"cd "$1" && shift && for file; do [ -s "$file" ] || exit; done"#;
-/// Runs a command with one more argument: a private HCL file with the content of standard input.
-const WITH_CONFIG_FILE: &str = r#"directory=$(mktemp -d) || exit
-trap 'rm -rf "$directory"' EXIT
-cat >"$directory/secure.hcl" && "$@" "$directory/secure.hcl""#;
+const WITH_CONFIG_FILE: &str = include_str!("scripts/with-config-file.sh");
 /// The words of `validate` before a setting that keeps an agent with `secure` from starting.
 const CONFLICT: &str = "-secure cannot be combined with ";
 

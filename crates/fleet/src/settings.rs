@@ -12,16 +12,7 @@ use crate::model::settings::{SCRIPT, State};
 
 /// Mode of the settings file and the drop-ins. They have no secrets, and the units' users must be able to read them.
 pub(super) const MODE: &str = "0644";
-/// Moves the settings file $1 to $2, restarts the units in the remaining arguments, and then restarts those
-/// in $3 without waiting. This is a single command so that a broken connection cannot leave new settings that
-/// the agent does not use, in which case the next run would find nothing to change.
-pub(super) const CHANGE_SCRIPT: &str = r#"mv -f -- "$1" "$2" || exit 1
-sync -- "${2%/*}"
-later=$3
-shift 3
-systemctl daemon-reload || exit 1
-systemctl restart -- "$@" || exit
-if [ -n "$later" ]; then systemctl --no-block restart -- $later; fi"#;
+pub(super) const CHANGE_SCRIPT: &str = include_str!("scripts/change-settings.sh");
 /// A flag whose presence in `--help` shows that the agent supports the settings file.
 const FLAG: &str = "--settings";
 

@@ -5,21 +5,10 @@ use corediscover_ssh::Stream;
 use super::Machine;
 use super::queries::with_variable;
 
-/// Prints the Raft directories that a purge would delete: the agent's, and those that an earlier `down` has set aside.
-const FIND_LOGS: &str = r#"for data in /var/lib/corediscover /var/lib/private/corediscover; do
-  for log in "$data"/raft "$data"/*/raft; do if [ -d "$log" ]; then echo "$log"; fi; done
-done"#;
-/// Runs `snapshot save` into a private directory and prints the file. The directory is also removed if the connection breaks.
-const PRINT_SNAPSHOT: &str = r#"directory=$(mktemp -d) || exit
-trap 'rm -rf "$directory"' EXIT
-trap 'exit 1' HUP INT PIPE TERM
-"$@" "$directory/snapshot" >/dev/null && cat "$directory/snapshot""#;
+const FIND_LOGS: &str = include_str!("scripts/find-raft-logs.sh");
+const PRINT_SNAPSHOT: &str = include_str!("scripts/print-snapshot.sh");
 
-/// Like [`PRINT_SNAPSHOT`], but writes the input to the file before it runs `snapshot restore`.
-const READ_SNAPSHOT: &str = r#"directory=$(mktemp -d) || exit
-trap 'rm -rf "$directory"' EXIT
-trap 'exit 1' HUP INT PIPE TERM
-cat >"$directory/snapshot" && "$@" "$directory/snapshot""#;
+const READ_SNAPSHOT: &str = include_str!("scripts/read-snapshot.sh");
 
 /// The start of the line that `snapshot save` prints if the agent refuses the token. The binary on the machine may be of any
 /// release, and its exit status is 1 for every failure. The wording is Consul's, so it cannot change.

@@ -12,11 +12,7 @@ const UNIT_MODE: &str = "0644";
 /// Number of journal lines shown if a unit does not start. systemd itself writes up to eight at the end of a crash loop.
 const JOURNAL_LINES: &str = "15";
 
-/// Checks that fleet may write the unit file $1: either the marker file $2 shows that fleet created it, or it
-/// does not exist.
-const OWNER_SCRIPT: &str = r#"[ -e "$2" ] && exit 0
-if [ -e "$1" ] || [ -L "$1" ]; then exit 3; fi
-exit 0"#;
+const OWNER_SCRIPT: &str = include_str!("scripts/check-unit-owner.sh");
 /// Content of the marker file while the running unit may still use an older unit file.
 const RESTART_DUE: &[u8] = b"restart due\n";
 /// Exit code of [`OWNER_SCRIPT`] if the file does not belong to fleet.

@@ -35,25 +35,11 @@ pub const JOURNAL_LINES: &str = "15";
 /// Interval between checks of whether the machines have formed a cluster.
 pub const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Puts the binary $1 on the PATH with a symlink at $2, unless it is already on the PATH, the name is taken
-/// or that directory is read-only. Systems where it is read-only have `/opt/bin` on the PATH.
-const LINK_SCRIPT: &str = r#"case ":$PATH:" in *":${1%/*}:"*) exit 0 ;; esac
-if [ -e "$2" ] || [ -L "$2" ] || ! [ -w "${2%/*}" ]; then exit 0; fi
-ln -s -- "$1" "$2""#;
+const LINK_SCRIPT: &str = include_str!("scripts/link-binary.sh");
 
 /// Our long-running units other than the agent's. The resolver's unit restarts with the agent's automatically.
 const OTHERS: [&str; 7] = [TOKENS, REGISTRATOR, PROXY, TEMPLATE, REBOOT, SCHEDULER, NETWORK];
-/// Restarts the agent $1 and, once it is ready, the other units that are running. It does not wait for those,
-/// because a template may block forever on a KV entry. Restarting a unit that is not installed would be an
-/// error. systemctl's `--value` is avoided because it only exists since systemd 230.
-const RESTART_SCRIPT: &str = r#"systemctl try-restart -- "$1" || exit
-shift
-running=
-for unit; do
-  pid=$(systemctl show --property=MainPID -- "$unit" | cut -d= -f2)
-  if [ "${pid:-0}" -gt 0 ]; then running="$running $unit"; fi
-done
-if [ -n "$running" ]; then systemctl --no-block try-restart -- $running; fi"#;
+const RESTART_SCRIPT: &str = include_str!("scripts/restart-units.sh");
 
 /// The units to install on a machine.
 #[derive(Debug)]

@@ -8,13 +8,7 @@ use serde_json::Value;
 
 /// Prints when each running container was started, its name and its id. Without Docker or Podman it prints nothing.
 /// Podman's lines are given Docker's format: the time in UTC, and a slash before the name.
-pub const CONTAINERS_SCRIPT: &str = r#"list() {
-  running=$($1 ps --quiet 2>/dev/null)
-  [ -z "$running" ] || $1 inspect --format "$2" $running 2>/dev/null
-}
-list docker '{{.State.StartedAt}} {{.Name}} {{.Id}}'
-[ -d /run/libpod ] && list podman '{{.State.StartedAt.UTC.Format "2006-01-02T15:04:05Z"}} /{{.Name}} {{.ID}}'
-exit 0"#;
+pub const CONTAINERS_SCRIPT: &str = include_str!("../scripts/list-containers.sh");
 /// Length of a date with hours and minutes: `2026-12-21T08:00`.
 const MINUTES_LENGTH: usize = 16;
 /// Length of the container id in a service's metadata.

@@ -12,31 +12,14 @@ const SEPARATOR: &str = "\n\x1e";
 /// The name of the last field.
 const END: &str = "end";
 
-/// Builds a script for any POSIX shell from these steps. They take only literals, so a probe contains no user input.
-///
-/// - `text(name, commands)` reports the output of the commands, even if they fail.
-/// - `flag(name, condition)` reports an empty field if the condition succeeds.
-/// - `shell(commands)` sets variables, or reports any number of fields. `field NAME` begins a field, and
-///   `file_field NAME PATH` reports a file with its length. Only the latter's name may contain spaces.
+/// Builds a probe from a file in `scripts/probes`. A probe is a constant, so it contains no user input.
 macro_rules! script {
-    ($($step:ident $arguments:tt,)*) => {
+    ($file:literal) => {
         concat!(
-            r#"export LC_ALL=C
-            field() { printf '\n\036%s\n' "$1"; }
-            file_field() { field "$1 $(wc -c <"$2")"; cat "$2"; }
-            "#,
-            $($crate::model::probe::script!(@$step $arguments), "\n",)*
+            include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/src/scripts/probes/prelude.sh")),
+            include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/src/scripts/probes/", $file)),
             "field end",
         )
-    };
-    (@text($name:literal, $commands:literal)) => {
-        concat!("field ", $name, "\n", $commands)
-    };
-    (@flag($name:literal, $condition:literal)) => {
-        concat!("{ ", $condition, "\n} >/dev/null && field ", $name)
-    };
-    (@shell($commands:literal)) => {
-        $commands
     };
 }
 pub(super) use script;

@@ -16,18 +16,7 @@ use corediscover_resolver::model::{Mode, version};
 use super::probe::{self, Report};
 
 /// Shell script that runs as root on a machine and prints its settings. It contains no user input.
-pub const SCRIPT: &str = probe::script! {
-    text("unit", "systemctl cat corediscover-agent.service 2>/dev/null"),
-    text("settings", "cat /etc/corediscover/corediscover.yaml 2>/dev/null"),
-    text("systemd", "systemctl --version 2>/dev/null"),
-    text("running", "
-        for unit in registrator resolved proxy template reboot scheduler network; do
-          unit=corediscover-$unit.service
-          case $(systemctl show --property=ActiveState -- $unit) in
-            *ActiveState=active* | *ActiveState=activating* | *ActiveState=failed*) echo $unit ;;
-          esac
-        done"),
-};
+pub const SCRIPT: &str = probe::script!("settings.sh");
 
 /// Units that are only API clients of the agent.
 const API_CLIENTS: [&str; 5] = [PROXY, TEMPLATE, REBOOT, SCHEDULER, NETWORK];

@@ -16,62 +16,7 @@ use corediscover_provision::model::units::AGENT;
 use super::probe::{self, Field, Report, property};
 
 /// Prints the state of a machine. It contains no user input, and runs in any POSIX shell, as any user.
-pub const SCRIPT: &str = probe::script! {
-    text("machine-id", "cat /etc/machine-id 2>/dev/null"),
-    text("user", "id -u"),
-    text("hostname", "uname -n"),
-    // A 32-bit systemd kills our sandboxed units even on a 64-bit kernel, which the 32-bit Raspberry Pi OS has.
-    text("architecture", r#"[ "$(getconf LONG_BIT 2>/dev/null)" = 32 ] && printf '32-bit '; uname -m"#),
-    text("connection", r#"printf %s "$SSH_CONNECTION""#),
-    flag("systemd", "[ -d /run/systemd/system ]"),
-    flag("scheduler", "[ -d /var/lib/corediscover-scheduler ]"),
-    shell("
-        [ -r /etc/corediscover/corediscover.yaml ] &&
-          grep -qs COREDISCOVER_SETTINGS= /etc/systemd/system/corediscover-agent.service.d/*.conf &&
-          file_field settings /etc/corediscover/corediscover.yaml"),
-
-    // `describe KIND NAME DESIRED PATH` reports a unit as two fields: its file and its state.
-    shell(r#"
-        describe() {
-          file_field "$1 $2 $3" "$4"
-          field state
-          systemctl show --property=LoadState,ActiveState,SubState -- "$2"
-        }"#),
-    // corediscover's own units.
-    shell(r#"
-        for unit in packages install agent registrator containers resolved proxy template reboot tokens scheduler network; do
-          unit=corediscover-$unit.service
-          [ -e "/var/lib/corediscover-fleet/units/$unit" ] && continue
-          for prefix in /etc /run /usr/lib /lib; do
-            [ -r "$prefix/systemd/system/$unit" ] || continue
-            describe own "$unit" launched "$prefix/systemd/system/$unit"
-            break
-          done
-        done"#),
-    // The scheduler's units. Their content is left out, because the executor may replace a file while it is read.
-    shell(r#"
-        for marker in /run/systemd/system/*.d/corediscover-scheduler.conf; do
-          file=${marker%.d/*}
-          [ -e "$file" ] && describe scheduled "${file##*/}" launched /dev/null
-        done"#),
-    // The submitted units. Stray files whose names systemd would reject are skipped.
-    shell(r#"
-        closed() { echo "this user may not read /var/lib/corediscover-fleet or its contents" >&2; exit 13; }
-        [ ! -d /var/lib/corediscover-fleet ] || cd /var/lib/corediscover-fleet 2>/dev/null || closed
-        if [ -d /var/lib/corediscover-fleet/units ]; then
-          cd /var/lib/corediscover-fleet/units 2>/dev/null && [ -r . ] || closed
-          [ ! -e ../loaded ] || [ -x ../loaded ] || closed
-          for unit in *; do
-            [ -f "$unit" ] || continue
-            case $unit in *[!A-Za-z0-9:_.@\\-]*) continue ;; esac
-            [ -r "$unit" ] || closed
-            desired=inactive
-            [ -e "../loaded/$unit" ] && [ -e "/etc/systemd/system/$unit" ] && desired=loaded
-            [ $desired = loaded ] && [ -L "/etc/systemd/system/multi-user.target.wants/$unit" ] && desired=launched
-            describe unit "$unit" "$desired" "./$unit"
-          done
-        fi"#),
-};
+pub const SCRIPT: &str = probe::script!("survey.sh");
 
 /// Exit code of [`SCRIPT`] if the user may not read the units.
 pub const CLOSED: i32 = 13;

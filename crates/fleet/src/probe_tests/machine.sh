@@ -1,3 +1,4 @@
+#!/bin/sh
 # Creates the files and commands of a machine with a running agent in the current directory.
 set -e
 put() { mkdir -p "${1%/*}"; printf %b "$2" >"$1"; }

@@ -1,3 +1,4 @@
+#!/bin/bash
 # Boots a test machine with the real systemd, dbus and systemd-resolved. Must run in new mount, network, PID,
 # UTS and IPC namespaces. Arguments: an empty directory for the machine's root, a directory with unpacked
 # packages that the host lacks, the directory of the binary under test, and a name for the machine's control

@@ -11,25 +11,7 @@ use crate::model::probe::{self, Report};
 const ROUTE_PREFIX_MIN: u8 = 8;
 
 /// Shell script that runs as root on a machine and prints its state for [`NetworkFacts::read`].
-pub(crate) const SCRIPT: &str = probe::script! {
-    shell("PATH=$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/sbin"),
-    text("unit", "cat /etc/systemd/system/corediscover-network.service 2>/dev/null"),
-    flag("enabled", "[ -e /etc/systemd/system/multi-user.target.wants/corediscover-network.service ]"),
-    flag("state", "[ -d /var/lib/corediscover-network ]"),
-    flag("supported", "/opt/bin/corediscover network run --help 2>/dev/null"),
-    text("status", "[ -d /var/lib/corediscover-network ] && /opt/bin/corediscover network status --json 2>/dev/null"),
-    flag("docker", "[ -S /var/run/docker.sock ]"),
-    flag("podman", "
-        if [ -S /var/run/docker.sock ]; then readlink -f /var/run/docker.sock | grep /podman/
-        else command -v podman; fi"),
-    flag("iproute2", "command -v ip"),
-    flag("iptables", "command -v iptables-save && command -v iptables-restore"),
-    flag("module", "[ -d /sys/module/wireguard ] || modprobe --dry-run --quiet wireguard 2>/dev/null"),
-    // Debian 12 installs wireguard-go under the second name.
-    flag("wireguard-go", "command -v wireguard-go || command -v wireguard"),
-    flag("tun", "[ -c /dev/net/tun ]"),
-    text("routes", "ip -o -4 route show table all 2>/dev/null"),
-};
+pub(crate) const SCRIPT: &str = probe::script!("container-network.sh");
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct NetworkFacts {

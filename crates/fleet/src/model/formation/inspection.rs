@@ -17,77 +17,7 @@ use crate::model::networks::Networks;
 use crate::model::probe::{self, Report, property};
 
 /// Shell script that runs as root on a machine and prints its state for [`Facts::read`].
-pub const SCRIPT: &str = probe::script! {
-    // The operating system.
-    text("addresses", "cat /proc/net/fib_trie"),
-    text("routes", "cat /proc/net/route"),
-    text("boot-id", "cat /proc/sys/kernel/random/boot_id"),
-    text("systemd", "systemctl --version 2>/dev/null"),
-    flag("selinux", "[ -e /sys/fs/selinux/enforce ]"),
-    flag("haproxy", "[ -x /usr/sbin/haproxy ] || command -v haproxy"),
-    flag("resolved", "systemctl is-active --quiet systemd-resolved.service"),
-
-    // The container engine. Docker's socket may be a link to Podman's.
-    shell("
-        engine=
-        command -v podman >/dev/null && engine=podman
-        if [ -S /var/run/docker.sock ]; then
-          case $(readlink -f /var/run/docker.sock) in */podman/*) engine=podman ;; *) engine=docker ;; esac
-        fi"),
-    flag("docker", "[ -S /var/run/docker.sock ]"),
-    flag("podman", "command -v podman"),
-    flag("engine-is-podman", r#"[ "$engine" = podman ]"#),
-    flag("lacks-docker-group", r#"[ -n "$engine" ] && command -v getent && ! getent group docker"#),
-    flag("podman-lacks-dns", r#"
-        [ "$engine" = podman ] &&
-          ! grep -Rqs '^[^#]*169\.254\.53\.1' /etc/containers/containers.conf /etc/containers/containers.conf.d"#),
-
-    // The agent's configuration.
-    text("unit", "cat /etc/systemd/system/corediscover-agent.service 2>/dev/null"),
-    text("settings", "
-        grep -qs COREDISCOVER_SETTINGS= /etc/systemd/system/corediscover-agent.service.d/*.conf &&
-          cat /etc/corediscover/corediscover.yaml 2>/dev/null"),
-    text("wan", "cat /etc/corediscover/wan.yaml 2>/dev/null"),
-
-    // The cluster, according to the data directory and the running agent.
-    shell("data=/var/lib/private/corediscover; [ -d $data ] || data=/var/lib/corediscover"),
-    text("bootstrap", "cat $data/gossip-birth.json 2>/dev/null"),
-    text("peers", "cat $data/peers.json 2>/dev/null"),
-    text("members", "/opt/bin/corediscover members --json 2>/dev/null"),
-
-    // The agent and its binary.
-    text("security", "/opt/bin/corediscover operator security --json 2>/dev/null"),
-    text("version", "/opt/bin/corediscover version 2>/dev/null"),
-    flag("agent", "systemctl is-active --quiet corediscover-agent.service"),
-    flag("denies", "
-        CONSUL_HTTP_TOKEN='' CONSUL_HTTP_TOKEN_FILE='' /opt/bin/corediscover info 2>&1 |
-          grep -q 'Permission denied'"),
-    flag("stale-agent", r#"
-        pid=$(systemctl show --property=MainPID corediscover-agent.service | cut -d= -f2)
-        [ "${pid:-0}" -gt 0 ] && ! [ "/proc/$pid/exe" -ef /opt/bin/corediscover ]"#),
-    // The other units may run a binary from another package, which we must not replace.
-    text("stale-units", r#"
-        for unit in registrator proxy template reboot tokens scheduler network; do
-          pid=$(systemctl show --property=MainPID "corediscover-$unit.service" | cut -d= -f2)
-          case $(readlink "/proc/${pid:-0}/exe") in */opt/bin/corediscover' (deleted)') echo $unit ;; esac
-        done"#),
-
-    // Our units.
-    text("installed-units", r#"
-        for file in /etc/systemd/system/corediscover-*.service; do
-          if [ -e "$file" ] || [ -L "$file" ]; then echo "${file##*/}"; fi
-        done"#),
-    // Each enabled unit has a field with its name and, unless its link is dangling, its properties.
-    shell(r#"
-        for link in /etc/systemd/system/multi-user.target.wants/corediscover-*.service; do
-          [ -L "$link" ] || continue
-          unit=${link##*/}
-          field enabled-unit
-          echo "$unit"
-          [ -e "$link" ] || continue
-          systemctl show --property=ActiveState,SubState,Job,ConditionResult,ConditionTimestampMonotonic -- "$unit"
-        done"#),
-};
+pub const SCRIPT: &str = probe::script!("formation.sh");
 
 impl Facts {
     /// Adds the output of [`SCRIPT`].

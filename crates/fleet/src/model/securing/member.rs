@@ -15,26 +15,7 @@ use serde::Deserialize;
 use crate::model::probe::{self, Report};
 
 /// Shell script that runs as root on a machine and prints its [`Installation`].
-pub const SCRIPT: &str = probe::script! {
-    text("unit", "systemctl cat corediscover-agent.service 2>/dev/null"),
-    text("settings", "cat /etc/corediscover/corediscover.yaml 2>/dev/null"),
-    text("systemd", "systemctl --version 2>/dev/null"),
-    shell("tokens=corediscover-tokens.service"),
-    flag("passes-tokens", "systemctl is-active --quiet $tokens && systemctl is-enabled --quiet $tokens"),
-    // A binary that reads machine tokens contains the name of their unit.
-    text("old-units", r#"
-        for unit in registrator proxy template reboot; do
-          unit=corediscover-$unit.service
-          pid=$(systemctl show --property=MainPID -- $unit | cut -d= -f2)
-          case $(readlink "/proc/${pid:-0}/exe") in
-            */corediscover*) grep -qF $tokens "/proc/$pid/exe" || echo $unit ;;
-          esac
-        done"#),
-    flag("template-needs-token", r#"
-        pid=$(systemctl show --property=MainPID -- corediscover-template.service | cut -d= -f2)
-        grep -qs '^Uid:[[:space:]]*[1-9]' "/proc/${pid:-0}/status" &&
-          ! grep -qsri token "/proc/$pid/environ" "/proc/$pid/cmdline" /etc/corediscover/templates"#),
-};
+pub const SCRIPT: &str = probe::script!("security.sh");
 
 /// A machine in the operator's list.
 #[derive(Debug, Clone, Default)]
