@@ -1,6 +1,7 @@
 //! `corediscover address`: prints the address that this machine would advertise, and why.
 
 use corediscover_base::address::{AddressSource, CandidateAddress, Verdict, choose, interface_name};
+use corediscover_fleet::address_test;
 use corediscover_host::address;
 use corediscover_host::hint::{self, fault};
 use serde_json::json;
@@ -20,10 +21,17 @@ pub(crate) struct Args {
     /// Print the result and all candidates as JSON.
     #[arg(long)]
     json: bool,
+    /// Execute the step of `fleet up`'s address test that standard input requests.
+    #[arg(long, hide = true)]
+    test: bool,
 }
 
 /// Prints only the address to stdout, for scripts. The reason and the other candidates go to stderr.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
+    if args.test {
+        let request = super::source::read("-").map_err(anyhow::Error::msg)?;
+        return address_test::respond(str::from_utf8(&request)?, output).map(|()| EXIT_SUCCESS);
+    }
     let source = match &args.interface {
         Some(name) => interface_name(name).map(AddressSource::Interface),
         None => args.source.parse(),

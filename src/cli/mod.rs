@@ -16,6 +16,7 @@ mod butane;
 mod catalog;
 mod cloud_config;
 mod cloud_init;
+mod cluster;
 mod cmd_run;
 mod completions;
 mod compose;
@@ -33,6 +34,7 @@ mod explain;
 mod fleet;
 mod force_leave;
 mod help;
+mod hints;
 mod ignition;
 mod info;
 mod join;
@@ -147,6 +149,8 @@ enum Command {
     Address(address::Args),
     /// Set up machines and manage their units.
     Fleet(Box<fleet::Args>),
+    /// List, add and forget the clusters that this computer knows.
+    Cluster(cluster::Args),
     /// Deploy a Compose file as an application.
     ///
     /// Exits with status 0 only if all services are healthy.
@@ -292,7 +296,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     if args.get(1).is_some_and(|command| command == "template") {
         output = Output::of_template();
     }
-    let done = match parse(&args) {
+    let done = match parse(&args, &mut output) {
         Ok(line) => run(line.command, &mut output),
         Err(error) => match missing::reason(&error, &args) {
             Some(reason) => Err(reason),
@@ -309,9 +313,10 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-fn parse(args: &[String]) -> Result<CommandLine, clap::Error> {
+fn parse(args: &[String], output: &mut Output) -> Result<CommandLine, clap::Error> {
     let mut root = help::grouped(CommandLine::command());
     let mut matches = root.try_get_matches_from_mut(args)?;
+    output.set_selection(hints::Selection::of(&matches));
     CommandLine::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut root))
 }
 
@@ -331,6 +336,7 @@ fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
         Command::CmdRun(args) => cmd_run::run(args, output),
         Command::Address(args) => address::run(args, output),
         Command::Fleet(args) => fleet::run(*args, output),
+        Command::Cluster(args) => cluster::run(args, output),
         Command::Deploy(args) => app::deploy::run(*args, output),
         Command::App(args) => app::run(*args, output),
         Command::Bootstrap(args) => bootstrap::run(args, output),

@@ -15,6 +15,7 @@ use corediscover_host::hint;
 use corediscover_template::daemon::EXIT_FLAGS;
 use indicatif::{MultiProgress, ProgressFinish, ProgressStyle};
 
+use super::hints::Selection;
 use super::table::visible;
 use super::{EXIT_FAILED, EXIT_USAGE};
 
@@ -77,22 +78,32 @@ struct StdoutClosed;
 pub(crate) struct Output {
     /// Exit code for usage errors.
     usage_code: u8,
+    selection: Selection,
 }
 
 impl Output {
     /// Output with corediscover's own exit code for usage errors.
     pub(super) fn standard() -> Self {
-        Self { usage_code: EXIT_USAGE }
+        Self { usage_code: EXIT_USAGE, selection: Selection::default() }
     }
 
     /// Output for the binary invoked as `consul`, where usage errors exit like any other failure.
     pub(super) fn of_consul() -> Self {
-        Self { usage_code: EXIT_FAILED }
+        Self { usage_code: EXIT_FAILED, selection: Selection::default() }
     }
 
     /// Output for `template`, where usage errors exit with consul-template's code.
     pub(super) fn of_template() -> Self {
-        Self { usage_code: EXIT_FLAGS }
+        Self { usage_code: EXIT_FLAGS, selection: Selection::default() }
+    }
+
+    pub(super) fn set_selection(&mut self, selection: Selection) {
+        self.selection = selection;
+    }
+
+    /// Records the remembered cluster that the command uses, for the hints about commands that would use the local agent.
+    pub(super) fn note_selected(&mut self, cluster: &str) {
+        self.selection.imply(cluster);
     }
 
     /// Returns the exit code for usage errors.
@@ -138,6 +149,7 @@ impl Output {
 
     /// Prints a line for the user to stderr. Write errors are ignored.
     pub(crate) fn note(&mut self, text: &str) {
+        let text = &self.selection.complete(text);
         if std::io::stderr().is_terminal() {
             self.verbatim_note(&escape_controls(text));
         } else {
@@ -187,6 +199,15 @@ impl Console for Output {
 
     fn verbatim_note(&mut self, text: &str) {
         Output::verbatim_note(self, text);
+    }
+
+    fn report(&mut self, text: &str) -> anyhow::Result<()> {
+        let text = self.selection.complete(text);
+        Output::data(self, &text)
+    }
+
+    fn use_cluster(&mut self, name: &str, is_default: bool) {
+        self.selection.replace(name, is_default);
     }
 
     fn confirm(&mut self, question: &str) -> Option<bool> {

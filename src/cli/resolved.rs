@@ -11,8 +11,8 @@ use corediscover_provision::model::in_force::VARIABLE;
 use corediscover_provision::model::spec::{DnsPort, Domain};
 use corediscover_resolver::model::{LINK_ADDRESS, Mode, Target};
 use corediscover_resolver::{
-    Containers, DesiredSetup, Lookup, Restart, Status, apply, check_bridge, container_problem, remove,
-    restore, status,
+    Containers, DesiredSetup, Lookup, Restart, Status, apply, blocked_container_queries, check_bridge,
+    container_problem, remove, restore, status,
 };
 use serde_json::{Value, json};
 
@@ -189,7 +189,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
 fn print_status(args: StatusArgs, output: &mut Output) -> anyhow::Result<u8> {
     let target = args.target.target()?;
     let mut found = status(&target)?;
-    let mut fix = None;
+    let (mut fix, mut is_blocked) = (None, false);
     // The test lookup only shows whether the resolver would answer containers, not whether they query it.
     if found.container.is_some() {
         let (domain, address, port) = (&target.domain, target.agent.ip(), target.agent.port());
@@ -198,13 +198,23 @@ fn print_status(args: StatusArgs, output: &mut Output) -> anyhow::Result<u8> {
         let apply = format!(
             "corediscover resolved apply --domain {domain} --address {address} --dns-port {port}{mode}{bridge}"
         );
-        if let Some(problem) = container_problem(&apply)? {
+        // Only root can test the firewall, and the test proves nothing while the resolver is silent.
+        let blocked = (found.container == Some(Lookup::Found))
+            .then(blocked_container_queries)
+            .and_then(Result::ok)
+            .flatten();
+        is_blocked = blocked.is_some();
+        if let Some(problem) =
+            blocked.map_or_else(|| container_problem(&apply), |problem| Ok(Some(problem)))?
+        {
             found.container = Some(Lookup::Failed(problem.cause));
             fix = Some(problem.fix);
         }
     }
     if args.json {
-        output.data(&format!("{:#}\n", as_json(&found, fix.as_deref())))?;
+        let mut document = as_json(&found, fix.as_deref());
+        document["ContainerBlocked"] = is_blocked.into();
+        output.data(&format!("{document:#}\n"))?;
     } else {
         output.data(&as_text(&found))?;
         if let Some(fix) = fix.filter(|_| found.machine == Lookup::Found) {

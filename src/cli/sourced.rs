@@ -5,6 +5,7 @@ use std::ffi::OsStr;
 use clap::builder::{StringValueParser, TypedValueParser, ValueParserFactory};
 use clap::parser::ValueSource;
 use clap::{Arg, Command};
+use corediscover_fleet::commands::machines::ListSource;
 
 /// Comparing a value with its variable cannot find the source, because a flag may repeat the variable's value.
 #[derive(Clone)]
@@ -24,8 +25,8 @@ impl Sourced {
         self.is_flag && !self.text.is_empty()
     }
 
-    pub(super) fn is_from_environment(&self) -> bool {
-        !self.is_flag
+    pub(super) fn list_source(machines: Option<&Self>) -> ListSource {
+        if machines.is_some_and(|list| list.is_flag) { ListSource::Flag } else { ListSource::Environment }
     }
 
     pub(super) fn into_text(self) -> String {

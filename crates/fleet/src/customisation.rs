@@ -39,21 +39,25 @@ impl Machine {
         self.put_file_if_other(&path, only_routes_drop_in().as_bytes(), "0644").map(drop)
     }
 
-    /// Lets a new proxy wait while a container of Compose has one of its ports, and releases it when none has.
-    /// Returns a note for the operator if it waits.
-    pub(crate) fn defer_proxy(&self, is_new: bool) -> anyhow::Result<Option<String>> {
-        let is_waiting = self.run_as_root(&["test", "-e", waiting_proxy::DROP_IN], &[])?.code == 0;
-        if !is_new && !is_waiting {
-            return Ok(None);
-        }
+    /// The container of Compose that has one of the proxy's ports.
+    pub(crate) fn compose_port_holder(&self) -> anyhow::Result<Option<String>> {
         let list = [
             "docker",
             "ps",
             "--filter=label=com.docker.compose.config-hash",
             "--format={{.Names}} {{.Ports}}",
         ];
-        let listing = self.run_as_root(&list, &[])?.text();
-        if let Some(container) = waiting_proxy::holder(&listing) {
+        Ok(waiting_proxy::holder(&self.run_as_root(&list, &[])?.text()).map(str::to_owned))
+    }
+
+    /// Lets a new proxy wait while a container of Compose has one of its ports, and releases it when none has.
+    /// Returns a note for the operator if it waits.
+    pub(crate) fn defer_proxy(&self, is_new: bool) -> anyhow::Result<Option<String>> {
+        let is_waiting = self.is_proxy_waiting()?;
+        if !is_new && !is_waiting {
+            return Ok(None);
+        }
+        if let Some(container) = self.compose_port_holder()? {
             self.put_file_if_other(waiting_proxy::DROP_IN, waiting_proxy::drop_in().as_bytes(), "0644")?;
             return Ok(Some(format!(
                 "the proxy waits, because Compose's container {container} has port 80 or 443. `corediscover deploy --adopt` \

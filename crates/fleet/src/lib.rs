@@ -8,6 +8,7 @@
 //! | `commands` | the logic of the `fleet` subcommands |
 //! | [`model`] | pure logic, such as placement over SSH and fleetctl's tables |
 //! | [`model::formation`] | the plan of `fleet up` |
+//! | [`model::addresses`], [`address_test`] | the test of the machines' addresses, and its part that runs on the machines |
 //! | [`model::securing`] | the plan of `fleet secure` |
 //! | `data` | the copying of volumes for `fleet move`, including the part that runs on the machines |
 //! | the other modules | the remote operations, as methods of [`Machine`] |
@@ -16,6 +17,7 @@
 //! add a named field to the probe in `scripts/probes`, and read it in the module that includes that file.
 
 mod access;
+pub mod address_test;
 pub mod cluster_key;
 pub mod commands;
 mod customisation;
@@ -25,9 +27,11 @@ mod files;
 mod images;
 pub mod model;
 mod network;
+mod packages;
 mod parallel;
 #[cfg(test)]
 mod probe_tests;
+mod proof;
 mod queries;
 mod scheduler;
 mod secure;
@@ -94,6 +98,10 @@ impl Machine {
         }
     }
 
+    pub(crate) fn has_agent(&self) -> bool {
+        self.survey.all_units().any(|unit| unit.name == AGENT)
+    }
+
     /// The path of the binary that the machine's agent runs.
     pub fn program(&self) -> &'static str {
         let unit = self.survey.all_units().find(|unit| unit.name == AGENT);
@@ -137,7 +145,7 @@ impl Machine {
             0 => Ok(()),
             127 => Err(fault(
                 format!("{user} is not root, and sudo is not installed"),
-                "log in as root (--user root), or install sudo there",
+                "log in as root (--ssh-user root), or install sudo there",
             )),
             _ => Err(fault(
                 format!(
@@ -146,7 +154,7 @@ impl Machine {
                     errors.trim()
                 ),
                 format!(
-                    "run `{}` as root on that machine to allow sudo without a password, or log in with --user root",
+                    "run `{}` as root on that machine to allow sudo without a password, or log in with --ssh-user root",
                     sudo_rule(user, errors.contains("must have a tty"))
                 ),
             )),

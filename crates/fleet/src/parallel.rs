@@ -5,7 +5,7 @@ use std::sync::mpsc;
 use std::thread;
 
 /// Maximum number of machines handled concurrently. Each needs a connection and may transfer the binary.
-const THREADS_MAX: usize = 32;
+pub(crate) const THREADS_MAX: usize = 32;
 
 /// Runs `work` for all `items` concurrently. `done` gets each result as it arrives. Returns the results in order.
 pub fn on_all<Item: Sync, Out: Send>(

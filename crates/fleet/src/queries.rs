@@ -71,13 +71,12 @@ impl Machine {
         if !facts.docker || !facts.resolved || facts.podman_lacks_dns {
             return Ok(None);
         }
-        let settings = facts.in_force().unwrap_or_default();
-        let (domain, port) = (settings.domain.as_str(), settings.dns_port.number().to_string());
-        let words = [self.program(), "resolved", "status", "--json", "--domain", domain, "--dns-port", &port];
-        let output = self.connection.look(&self.words_as_root(&words))?;
-        let status: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
-        Ok(status["Container"].as_str().zip(status["ContainerFix"].as_str()).map(|(cause, fix)| {
-            format!("warning: containers cannot resolve names in the domain {domain}: {cause}. Run there as root: {fix}")
+        let (status, domain) = (self.resolver_status(facts)?, facts.in_force().unwrap_or_default().domain);
+        Ok(status.container.zip(status.container_fix).map(|(cause, fix)| {
+            format!(
+                "warning: containers cannot resolve names in the domain {}: {cause}. Run there as root: {fix}",
+                domain.as_str()
+            )
         }))
     }
 

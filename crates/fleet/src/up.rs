@@ -222,28 +222,40 @@ impl Machine {
         self.systemctl(&["--no-block", verb], &names).map(|_| ())
     }
 
-    /// Installs the binary unless it is already there. It is tested on the machine before it replaces the old one.
-    /// Returns whether it was installed.
+    /// Installs the binary unless it is already there. Returns whether it was installed.
     fn bring(&self, binary: &[u8]) -> anyhow::Result<bool> {
-        if self.has_file(BINARY_PATH, binary)? {
+        if self.stage(binary)? == BINARY_PATH {
             return Ok(false);
-        }
-        self.put_file(NEW_BINARY_PATH, binary, BINARY_MODE)?;
-        let tried = self
-            .run_as_root(&[NEW_BINARY_PATH, "version"], &[])?
-            .expect_success("running the binary")
-            .context("the new binary does not run there, so it was not installed")
-            .hint("pass a release binary, which is statically linked, with --binary; if it is one, check that the file is complete");
-        if let Err(error) = tried {
-            self.run_as_root(&["rm", "-f", "--", NEW_BINARY_PATH], &[])?
-                .expect_success("removing the new binary")?;
-            return Err(error);
         }
         self.run_as_root(&["mv", "-f", "--", NEW_BINARY_PATH, BINARY_PATH], &[])?
             .expect_success("moving the binary")
             .context("cannot replace the old binary")
             .hint("check that the file system is writable")?;
         Ok(true)
+    }
+
+    /// Returns the path of a tested copy of the binary, which is uploaded unless the machine has one.
+    pub(crate) fn stage(&self, binary: &[u8]) -> anyhow::Result<&'static str> {
+        if self.has_file(BINARY_PATH, binary)? {
+            return Ok(BINARY_PATH);
+        }
+        self.put_file_if_other(NEW_BINARY_PATH, binary, BINARY_MODE)?;
+        let tried = self
+            .run_as_root(&[NEW_BINARY_PATH, "version"], &[])?
+            .expect_success("running the binary")
+            .context("the new binary does not run there, so it was not installed")
+            .hint("pass a release binary, which is statically linked, with --binary; if it is one, check that the file is complete");
+        if let Err(error) = tried {
+            self.discard_staged()?;
+            return Err(error);
+        }
+        Ok(NEW_BINARY_PATH)
+    }
+
+    pub(crate) fn discard_staged(&self) -> anyhow::Result<()> {
+        self.run_as_root(&["rm", "-f", "--", NEW_BINARY_PATH], &[])?
+            .expect_success("removing the new binary")
+            .map(drop)
     }
 
     /// Restarts the units that run the binary, the agent first. Waits up to `limit` for the agent to be ready.

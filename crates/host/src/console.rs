@@ -12,6 +12,11 @@ pub trait Console: Send {
     /// Writes text to standard output, with no newline added. Control characters are escaped on a terminal.
     fn data(&mut self, text: &str) -> anyhow::Result<()>;
 
+    /// Like [`Console::data`], for a report that suggests commands. They get the flags that selected the cluster, as in notes.
+    fn report(&mut self, text: &str) -> anyhow::Result<()> {
+        self.data(text)
+    }
+
     /// Writes bytes to standard output exactly as given.
     fn bytes(&mut self, bytes: &[u8]) -> anyhow::Result<()>;
 
@@ -25,6 +30,9 @@ pub trait Console: Send {
     fn confirm(&mut self, _question: &str) -> Option<bool> {
         None
     }
+
+    /// Makes the commands in later messages work on this remembered cluster. `is_default` is true if they need no flag for that.
+    fn use_cluster(&mut self, _name: &str, _is_default: bool) {}
 
     /// Adds a progress bar for a transfer of about `total_bytes`. It is visible only on a terminal.
     fn progress_bar(&mut self, _label: &str, _total_bytes: u64) -> ProgressBar {

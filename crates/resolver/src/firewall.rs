@@ -12,6 +12,7 @@ use corediscover_host::interfaces;
 
 use super::docker::BRIDGE;
 use super::network::Namespace;
+use super::unused::ContainerProblem;
 use super::{probe, system};
 use crate::model::bridge::highest_hosts;
 use crate::model::firewall::{BRIDGE_PREFIX, Firewall, LIST_CHAINS};
@@ -44,32 +45,35 @@ pub fn firewall() -> Firewall {
     Firewall::of_chains(&listed)
 }
 
-/// Fails if the firewall blocks queries from containers: those in Docker's default network, if it exists, and those
-/// in user-defined networks.
-pub(super) fn must_allow_container_queries() -> anyhow::Result<()> {
-    if let Some(network) = interfaces::network(BRIDGE)? {
-        must_be_answered(Some(network), &format!("arrives on {BRIDGE}"))?;
+/// Tests the queries of containers: those in Docker's default network, if it exists, and those in user-defined networks.
+/// Returns the cause and the rules if the firewall blocks them.
+///
+/// # Errors
+/// If the test cannot run, as without root.
+pub fn blocked_container_queries() -> anyhow::Result<Option<ContainerProblem>> {
+    let default = interfaces::network(BRIDGE)?.map(|network| (Some(network), BRIDGE.to_owned()));
+    let user_defined = (None, format!("{BRIDGE_PREFIX}…, the bridges of Docker's user-defined networks"));
+    for (bridge, name) in default.into_iter().chain([user_defined]) {
+        if let Err(why) = TestLink::new()?.query(bridge)? {
+            let cause = format!("a firewall on this machine blocks traffic that arrives on {name} ({why:#})");
+            return Ok(Some(ContainerProblem { cause, fix: firewall().allow() }));
+        }
     }
-    must_be_answered(
-        None,
-        &format!("arrives on {BRIDGE_PREFIX}…, the bridges of Docker's user-defined networks"),
-    )
+    Ok(None)
 }
 
-fn must_be_answered(bridge: Option<(Ipv4Addr, u32)>, what: &str) -> anyhow::Result<()> {
-    let outcome = TestLink::new().and_then(|outside| outside.query(bridge));
-    let outcome = outcome.context(
+pub(super) fn must_allow_container_queries() -> anyhow::Result<()> {
+    let problem = blocked_container_queries().context(
         "cannot test whether containers can reach the resolver, so Docker was not configured to use it",
     )?;
-    let Err(why) = outcome else { return Ok(()) };
-    let firewall = firewall();
-    let kept = firewall.kept().map_or_else(String::new, |how| format!(", and {how}"));
+    let Some(ContainerProblem { cause, fix }) = problem else { return Ok(()) };
+    let kept = firewall().kept().map_or_else(String::new, |how| format!(", and {how}"));
     Err(fault(
         format!(
             "containers cannot reach the resolver at {LINK_ADDRESS}:{STANDARD_PORT}, so Docker was not \
-             configured to use it: a firewall on this machine blocks traffic that {what} ({why:#})"
+             configured to use it: {cause}"
         ),
-        format!("run `{}`{kept}; then run `corediscover resolved apply --docker` again", firewall.allow()),
+        format!("run `{fix}`{kept}; then run `corediscover resolved apply --docker` again"),
     ))
 }
 

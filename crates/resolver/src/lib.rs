@@ -29,7 +29,7 @@ use corediscover_host::hint::{WithHint as _, causes, fault};
 
 use self::changes::Changes;
 pub use self::docker::{Restart, check_bridge};
-pub use self::firewall::firewall;
+pub use self::firewall::{blocked_container_queries, firewall};
 pub use self::inside::{ContainerQuery, ask_inside};
 pub use self::probe::has_address;
 pub use self::state::{Lookup, Status, status};

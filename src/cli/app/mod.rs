@@ -2,7 +2,7 @@
 
 pub(super) mod deploy;
 mod machine;
-mod options;
+pub(super) mod options;
 
 use std::io::IsTerminal as _;
 

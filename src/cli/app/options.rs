@@ -11,7 +11,8 @@ use corediscover_fleet::commands::expected::ExpectedCluster;
 use corediscover_fleet::commands::machines::{
     Credentials, MACHINES_VARIABLE, MachineOptions, TOKEN_VARIABLE, parse_duration,
 };
-use corediscover_fleet::commands::remembered::{CLUSTER_VARIABLE, recall};
+use corediscover_fleet::commands::remembered::CLUSTER_VARIABLE;
+use corediscover_fleet::commands::selection::{Purpose, Remembered, select};
 use corediscover_scheduler::operations::transport::AgentTransport;
 
 use crate::cli::arguments::path_or_nothing;
@@ -52,8 +53,8 @@ impl ProjectArgs {
 
 #[derive(clap::Args)]
 #[command(next_help_heading = "Cluster")]
-pub(super) struct ClusterArgs {
-    /// Name of a cluster that `fleet up` has remembered; required if there are several.
+pub(crate) struct ClusterArgs {
+    /// Name of a remembered cluster; required if there are several.
     #[arg(long, value_name = "NAME", global = true, env = CLUSTER_VARIABLE)]
     cluster: Option<Sourced>,
     /// Machines to use instead of a remembered cluster, as for `fleet`. One is enough.
@@ -99,11 +100,19 @@ impl Credentials for TokenFile {
 
 impl ClusterArgs {
     pub(super) fn into_access(self) -> anyhow::Result<Access> {
+        let machines = select(self.into_options(), Purpose::Applications, &[])?;
+        let cluster_id = machines.remembered.as_ref().and_then(Remembered::id).map(str::to_owned);
+        Ok(Access { machines, cluster_id })
+    }
+
+    /// The options before [`select`] has completed them.
+    pub(crate) fn into_options(self) -> MachineOptions {
         let has_machines_flag = self.machines.as_ref().is_some_and(Sourced::is_explicit);
-        let cluster = self.cluster.filter(|name| name.is_explicit() || !has_machines_flag);
-        let is_from_environment = cluster.as_ref().is_some_and(Sourced::is_from_environment);
-        let options = MachineOptions {
-            expected_cluster: ExpectedCluster::from_environment(false).filter(|_| is_from_environment),
+        MachineOptions {
+            expected_cluster: ExpectedCluster::from_environment(false).filter(|_| !has_machines_flag),
+            cluster: self.cluster.filter(Sourced::is_explicit).map(Sourced::into_text),
+            source: Sourced::list_source(self.machines.as_ref()),
+            remembered: None,
             credentials: Rc::new(TokenFile(self.token_file.clone())),
             machines: self.machines.map(Sourced::into_text),
             vagrant: false,
@@ -119,9 +128,7 @@ impl ClusterArgs {
             verbose: false,
             tunnel: self.tunnel,
             ssh_port: None,
-        };
-        let (machines, cluster_id) = recall(options, cluster.as_ref().and_then(Sourced::text))?;
-        Ok(Access { machines, cluster_id })
+        }
     }
 }
 

@@ -19,7 +19,7 @@ pub(super) struct Args {
     /// Machines as [user@]host[:port]; an alternative to --machines or --vagrant.
     #[allow(rustdoc::broken_intra_doc_links, reason = "the comment is help text")]
     #[arg(value_name = "HOST")]
-    hosts: Vec<String>,
+    pub(super) hosts: Vec<String>,
     /// Spec file with the new settings. Settings that it omits are left unchanged.
     #[arg(long, short = 'f', value_name = "FILE")]
     spec_file: Option<PathBuf>,

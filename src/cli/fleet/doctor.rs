@@ -11,7 +11,7 @@ pub(super) struct Args {
     /// Machines as [user@]host[:port]. An alternative to --machines or --vagrant.
     #[allow(rustdoc::broken_intra_doc_links, reason = "the comment is help text")]
     #[arg(value_name = "HOST")]
-    hosts: Vec<String>,
+    pub(super) hosts: Vec<String>,
     /// Print the findings as a JSON array.
     #[arg(long)]
     json: bool,

@@ -13,7 +13,7 @@ pub(super) struct Args {
     /// Machines to remove, as [user@]host[:port] or by their names in --machines or --vagrant.
     #[allow(rustdoc::broken_intra_doc_links, reason = "the comment is help text")]
     #[arg(required = true, value_name = "HOST")]
-    hosts: Vec<String>,
+    pub(super) hosts: Vec<String>,
     /// Also delete their data and configuration. By default these are kept, and the machines can join a
     /// cluster as new members.
     #[arg(long)]

@@ -8,6 +8,7 @@ use corediscover_fleet::commands::expected::ExpectedCluster;
 use corediscover_fleet::commands::machines::{
     Credentials, MACHINES_VARIABLE, MachineOptions, TOKEN_VARIABLE, parse_duration,
 };
+use corediscover_fleet::commands::remembered::CLUSTER_VARIABLE;
 use corediscover_scheduler::operations::transport::AgentTransport;
 
 use super::fleetctl::{FleetctlArgs, TUNNEL_VARIABLE};
@@ -23,6 +24,9 @@ const DEFAULT_TIMEOUT: &str = "10s";
 /// Which machines to use, and how to log in.
 #[derive(Clone, clap::Args)]
 pub(super) struct MachineArgs {
+    /// Name of a remembered cluster; required if there are several. `up` remembers a new cluster under this name.
+    #[arg(long, value_name = "NAME", global = true, env = CLUSTER_VARIABLE)]
+    cluster: Option<Sourced>,
     /// Comma-separated machines as [user@]host[:port], where a host may be an alias from your SSH
     /// configuration. Alternatively, a file with one machine per line, optionally followed by metadata for
     /// `MachineMetadata=`, such as `role=web,disk=ssd`.
@@ -35,6 +39,9 @@ pub(super) struct MachineArgs {
     /// User to log in as, unless the machine's entry names one [default: from your SSH configuration, or your
     /// local user name].
     #[arg(long, value_name = "USER", global = true)]
+    ssh_user: Option<String>,
+    /// The same as --ssh-user. In `exec`, it could be mistaken for the user in the container.
+    #[arg(long, value_name = "USER", global = true, hide = true, conflicts_with = "ssh_user")]
     user: Option<String>,
     /// Private key file; may be repeated [default: the SSH agent's keys, then those from your SSH
     /// configuration or ~/.ssh].
@@ -75,7 +82,7 @@ impl MachineArgs {
     /// environment, which may be meant for the original fleetctl.
     pub(super) fn with_fleetctl_flags(mut self) -> anyhow::Result<Self> {
         let is_given = |value: &String| !value.is_empty();
-        let has_list = self.has_list();
+        let has_list = self.has_list() || self.cluster_flag().is_some();
         let applies = |value: &Sourced, variable: &str| {
             value
                 .text()
@@ -83,8 +90,8 @@ impl MachineArgs {
         };
         self.endpoint = self.endpoint.filter(|endpoint| applies(endpoint, ENDPOINT_VARIABLE));
         self.fleetctl.tunnel = self.fleetctl.tunnel.take().filter(|tunnel| applies(tunnel, TUNNEL_VARIABLE));
-        self.user = self.user.or(self.fleetctl.ssh_username.take().filter(is_given));
-        if !self.has_list() && self.fleetctl.tunnel.is_some() {
+        self.user = self.ssh_user.take().or(self.user).or(self.fleetctl.ssh_username.take().filter(is_given));
+        if !has_list && self.fleetctl.tunnel.is_some() {
             self.machines.clone_from(&self.fleetctl.tunnel);
             self.user.get_or_insert_with(|| "core".to_owned());
         }
@@ -99,6 +106,10 @@ impl MachineArgs {
         self.accept_new |= !self.fleetctl.is_strict()?;
         self.verbose |= self.fleetctl.debug;
         Ok(self)
+    }
+
+    fn cluster_flag(&self) -> Option<&str> {
+        self.cluster.as_ref().filter(|name| name.is_explicit())?.text()
     }
 
     fn has_list(&self) -> bool {
@@ -119,6 +130,9 @@ impl MachineArgs {
         MachineOptions {
             credentials: Rc::new(self.clone()),
             expected_cluster: self.expected_cluster(),
+            cluster: self.cluster_flag().map(str::to_owned),
+            source: Sourced::list_source(self.machines.as_ref()),
+            remembered: None,
             machines: self.machines.map(Sourced::into_text),
             vagrant: self.vagrant,
             user: self.user,

@@ -21,6 +21,8 @@ mod up;
 
 use clap::Subcommand;
 use corediscover_fleet::commands;
+use corediscover_fleet::commands::read::may_be_host;
+use corediscover_fleet::commands::selection::{Purpose, select};
 use corediscover_scheduler::operations::control::Operation;
 
 use self::machines::MachineArgs;
@@ -37,7 +39,7 @@ pub(crate) struct Args {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Build a cluster from machines with sshd and systemd; rerun to add machines.
+    /// Build a cluster from machines with sshd, sudo and systemd; rerun to add machines.
     Up(Box<up::Args>),
     /// Remove machines from their cluster and uninstall what `up` installed.
     Down(down::Args),
@@ -110,14 +112,42 @@ enum Command {
     Ssh(ssh::Args),
 }
 
+impl Command {
+    /// How the command chooses its cluster, and the machines that it names as arguments.
+    fn selection(&self) -> (Purpose, &[String]) {
+        match self {
+            Self::Up(args) if args.restore.is_some() => (Purpose::Restore, &args.hosts),
+            Self::Up(args) => (Purpose::Form, &args.hosts),
+            Self::Down(args) => (Purpose::Machines, &args.hosts),
+            Self::Apply(args) => (Purpose::Machines, &args.hosts),
+            Self::Secure(args) => (Purpose::Machines, &args.hosts),
+            Self::UiToken(args) => (Purpose::Machines, &args.hosts),
+            Self::Doctor(args) => (Purpose::Machines, &args.hosts),
+            Self::Drain(args) => (Purpose::Units, &args.hosts.hosts),
+            Self::Undrain(args) => (Purpose::Units, &args.hosts),
+            Self::Status(args) if args.units.is_empty() => (Purpose::Machines, &[]),
+            Self::Status(args) if args.units.iter().all(|word| may_be_host(word)) => {
+                (Purpose::Units, &args.units)
+            }
+            Self::Signers(scheduled::SignersCommand::List) => (Purpose::Units, &[]),
+            Self::Backup(_) | Self::Push(_) | Self::Adopt(_) | Self::Signers(_) => (Purpose::Machines, &[]),
+            _ => (Purpose::Units, &[]),
+        }
+    }
+}
+
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     args.machines.fleetctl.check(output)?;
-    let machines = args.machines.with_fleetctl_flags()?.into_options();
+    let (purpose, hosts) = args.command.selection();
+    let machines = select(args.machines.with_fleetctl_flags()?.into_options(), purpose, hosts)?;
+    if let Some(cluster) = &machines.remembered {
+        output.note_selected(&cluster.name);
+    }
     match args.command {
         Command::Up(args) => up::run(&machines, *args, output),
         Command::Down(args) => down::run(&machines, args, output),
         Command::Apply(args) => apply::run(&machines, args, output),
-        Command::Backup(args) => backup::run(machines, &args, output),
+        Command::Backup(args) => commands::backup::run(&machines, &args.file, output),
         Command::Secure(args) => secure::run(&machines, args, output),
         Command::UiToken(args) => ui_token::run(&machines, args, output),
         Command::ListMachines(args) => commands::list::machines(&machines, args.into(), output),

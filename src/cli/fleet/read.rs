@@ -8,7 +8,7 @@ use corediscover_fleet::commands::read::StatusOptions;
 pub(super) struct StatusArgs {
     /// Names of units, or of the machines to query for the cluster [default: show the whole cluster and its services].
     #[arg(value_name = "UNIT|HOST")]
-    units: Vec<String>,
+    pub(super) units: Vec<String>,
     /// Print JSON.
     #[arg(long)]
     json: bool,

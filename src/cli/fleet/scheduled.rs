@@ -14,13 +14,13 @@ use crate::cli::scheduler::parse_signer;
 pub(super) struct HostArgs {
     /// Machines, by node name, address, machine-id, or their name in --machines.
     #[arg(required = true, value_name = "HOST")]
-    hosts: Vec<String>,
+    pub(super) hosts: Vec<String>,
 }
 
 #[derive(clap::Args)]
 pub(super) struct DrainArgs {
     #[command(flatten)]
-    hosts: HostArgs,
+    pub(super) hosts: HostArgs,
     /// Also move pinned units and units with local volumes, without their data. Afterwards, stop the units that
     /// remain: global ones, and those that cannot move.
     #[arg(long)]

@@ -12,7 +12,7 @@ pub(super) struct Args {
     /// All members of the cluster, as [user@]host[:port]; an alternative to --machines or --vagrant.
     #[allow(rustdoc::broken_intra_doc_links, reason = "the comment is help text")]
     #[arg(value_name = "HOST")]
-    hosts: Vec<String>,
+    pub(super) hosts: Vec<String>,
     /// How long to watch for requests that default deny would refuse.
     #[arg(long, value_name = "DURATION", default_value = "2m", conflicts_with_all = ["audit_only", "report", "undo"])]
     audit: String,

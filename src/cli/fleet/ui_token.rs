@@ -11,7 +11,7 @@ pub(super) struct Args {
     /// Members as [user@]host[:port]; one is enough. An alternative to --machines or --vagrant.
     #[allow(rustdoc::broken_intra_doc_links, reason = "the comment is help text")]
     #[arg(value_name = "HOST")]
-    hosts: Vec<String>,
+    pub(super) hosts: Vec<String>,
     /// How long the token is valid, from 1m to 24h.
     #[arg(long, value_name = "DURATION", default_value = "1h")]
     ttl: String,

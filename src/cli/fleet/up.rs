@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use corediscover_base::names::Datacenter;
 use corediscover_fleet::commands::machines::{MachineOptions, parse_duration};
-use corediscover_fleet::commands::up::{self, Options};
+use corediscover_fleet::commands::up::{self, Consent, Options};
+use corediscover_fleet::model::addresses::AddressChoice;
 use corediscover_fleet::model::formation::RequestedSettings;
 use corediscover_provision::model::network::NetworkOptions;
 use corediscover_provision::model::spec::{DnsPort, Domain, Servers};
@@ -17,11 +18,11 @@ use crate::cli::{Output, spec_key};
 /// Arguments of `up`.
 #[derive(clap::Args)]
 pub(super) struct Args {
-    /// Machines as [user@]host[:port]; the first ones become servers. An alternative to --machines or
-    /// --vagrant.
+    /// Machines as [user@]host[:port]; the first ones become servers. With the --cluster of an existing cluster, they are
+    /// added to it [default: the remembered machines].
     #[allow(rustdoc::broken_intra_doc_links, reason = "the comment is help text")]
     #[arg(value_name = "HOST")]
-    hosts: Vec<String>,
+    pub(super) hosts: Vec<String>,
     /// Number of servers that form the cluster [default: 3, or 1 if there are fewer than three machines].
     #[arg(long, value_name = "N")]
     servers: Option<Servers>,
@@ -44,10 +45,18 @@ pub(super) struct Args {
     /// serves only the ports and routes that services request.
     #[arg(long, conflicts_with_all = ["no_encrypt", "no_network"])]
     apps: bool,
-    /// Name under which this computer remembers the machines for `deploy` and `app` [default: the cluster's previous
-    /// name, or `default`].
-    #[arg(long, value_name = "NAME")]
-    cluster: Option<String>,
+    /// Install Docker, systemd-resolved, HAProxy and the network's tools where they are missing, from the repositories of
+    /// Debian or Ubuntu [default: ask on a terminal].
+    #[arg(long)]
+    install_packages: bool,
+    /// Where ufw is active, let the machines reach each other, containers the resolver, and everyone the proxy [default: ask
+    /// on a terminal].
+    #[arg(long)]
+    open_ports: bool,
+    /// Network in which the new machines reach each other, or one machine's address; may be repeated [default: the first
+    /// address that passes a test].
+    #[arg(long, value_name = "CIDR|HOST=IP")]
+    advertise: Vec<AddressChoice>,
     /// Run HAProxy on every machine, so that `http://SERVICE.DOMAIN/` reaches the service from any of them.
     /// This makes every service public unless it has the tag `no-proxy`. Machines that are added later get the
     /// proxy without this flag.
@@ -84,7 +93,7 @@ pub(super) struct Args {
     /// Rebuild a lost cluster on blank machines from this snapshot, with its KV entries, tokens, certificates and
     /// applications.
     #[arg(long, value_name = "FILE")]
-    restore: Option<PathBuf>,
+    pub(super) restore: Option<PathBuf>,
     /// Private SSH or age key that decrypts an uploaded snapshot; may be repeated [default: your SSH keys].
     #[arg(long, value_name = "FILE", requires = "restore")]
     decrypt_with: Vec<PathBuf>,
@@ -111,13 +120,16 @@ pub(super) fn run(machines: &MachineOptions, args: Args, output: &mut Output) ->
     } else if args.apps {
         network.enabled = Some(true);
     }
+    let consent = |has_flag| if has_flag { Consent::Given } else { Consent::Ask };
     let options = Options {
         hosts: args.hosts,
         settings,
         binary: args.binary,
         proxy: args.proxy || args.apps,
         apps: args.apps,
-        cluster: args.cluster,
+        advertise: args.advertise,
+        install_packages: consent(args.install_packages),
+        open_ports: consent(args.open_ports),
         encrypt: args.encrypt,
         no_encrypt: args.no_encrypt,
         key,

@@ -44,7 +44,7 @@ struct Agent {
 }
 
 pub fn run(machines: &MachineOptions, options: &Options, output: &mut dyn Console) -> anyhow::Result<u8> {
-    let mut fleet = Fleet::reach_these(&machines.or_hosts("apply", &options.hosts)?, machines, output)?;
+    let mut fleet = Fleet::reach_hosts("apply", &options.hosts, machines, output)?;
     if let Some(settings) = &options.settings {
         apply_settings(&mut fleet, settings, options, output)?;
     }

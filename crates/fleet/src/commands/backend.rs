@@ -19,8 +19,11 @@ impl Backend {
         if let Some(agent) = options.agent()? {
             return Ok(Self::Agent(Box::new(agent)));
         }
-        let fleet = Fleet::reach(options, output)?;
+        let mut fleet = Fleet::reach(options, output)?;
         let has_scheduler = !options.no_scheduler && fleet.has_scheduler();
+        if has_scheduler {
+            fleet.excuse_down();
+        }
         if has_scheduler && !fleet.failed.is_empty() {
             output.note(&format!(
                 "note: continuing without {}, because the scheduler needs only one machine",

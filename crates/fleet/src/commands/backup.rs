@@ -15,7 +15,6 @@ use corediscover_snapshot::snapshot_file;
 
 use super::connected::Fleet;
 use super::machines::MachineOptions;
-use super::remembered::recall;
 use crate::Machine;
 use crate::snapshot::SaveError;
 
@@ -29,18 +28,11 @@ pub(super) fn fetch(machine: &Machine) -> anyhow::Result<(Vec<u8>, Catalog)> {
     Ok((bytes, catalog))
 }
 
-/// `cluster` selects a remembered cluster, if `machines` has no list.
-pub fn run(
-    machines: MachineOptions,
-    cluster: Option<&str>,
-    path: &Path,
-    output: &mut dyn Console,
-) -> anyhow::Result<u8> {
+pub fn run(machines: &MachineOptions, path: &Path, output: &mut dyn Console) -> anyhow::Result<u8> {
     if path.is_dir() {
         return Err(fault(format!("{} is a directory", path.display()), "name a file, such as cluster.snap"));
     }
-    let (machines, _) = recall(machines, cluster)?;
-    let fleet = Fleet::reach(&machines, output)?;
+    let fleet = Fleet::reach(machines, output)?;
     let (bytes, catalog) = fleet.on_any(fetch).context("cannot take a snapshot").hint(
         "check the cluster with `corediscover fleet doctor`; with your own ACLs, pass a management token with --token-file",
     )?;

@@ -39,6 +39,10 @@ impl Binary {
         Self { content, named, reads_file, supports_keys, supports_secure, supports_wan }
     }
 
+    pub(super) fn content(&self) -> &[u8] {
+        &self.content
+    }
+
     pub(super) fn supports_network(&self) -> bool {
         self.named.is_none() || self.content.windows(NETWORK.len()).any(|bytes| bytes == NETWORK.as_bytes())
     }

@@ -1,12 +1,16 @@
 //! Connects to the selected machines, runs work on them in parallel, and records which of them failed.
 
+use corediscover_base::shell::quote;
 use corediscover_host::console::{Console, EXIT_FAILED, EXIT_SUCCESS};
 use corediscover_scheduler::operations::cluster::Cluster;
 use corediscover_scheduler::operations::report::report_failure;
-use corediscover_ssh::restore_at_signals;
+use corediscover_ssh::{Settings, restore_at_signals};
 
-use super::machines::{MachineOptions, SelectedMachines};
+use super::available::{self, Attempt};
+use super::machines::{ListSource, MachineOptions, SelectedMachines};
 use super::relay::SshRelay;
+use super::remembered;
+use crate::model::membership::Absence;
 use crate::model::schedule::Candidate;
 use crate::{Machine, on_all};
 
@@ -15,28 +19,106 @@ use crate::{Machine, on_all};
 pub(super) struct Fleet {
     pub(super) machines: Vec<Machine>,
     pub(super) failed: Vec<String>,
+    /// The part of `failed` that the cluster knows to be down.
+    pub(super) down: Vec<String>,
 }
 
 impl Fleet {
-    /// Connects to all machines in parallel and reports each failure as it occurs.
+    /// Connects to all selected machines in parallel, and reports each failure.
     pub(super) fn reach(options: &MachineOptions, output: &mut dyn Console) -> anyhow::Result<Self> {
-        Self::reach_these(&options.targets()?, options, output)
+        if options.source == ListSource::Remembered {
+            Self::reach_available(&options.targets()?, options, output)
+        } else {
+            Self::reach_these(&options.targets()?, options, output)
+        }
     }
 
-    /// Like [`Fleet::reach`], but for machines that were already selected.
-    pub(super) fn reach_these(
+    /// Connects to the hosts that follow `command`, or else to the selected machines.
+    pub(super) fn reach_hosts(
+        command: &str,
+        hosts: &[String],
+        options: &MachineOptions,
+        output: &mut dyn Console,
+    ) -> anyhow::Result<Self> {
+        if hosts.is_empty() {
+            Self::reach(options, output)
+        } else {
+            Self::reach_these(&options.or_hosts(command, hosts)?, options, output)
+        }
+    }
+
+    /// Like [`Fleet::reach_these`], but does not wait for the machines that the cluster knows to be down. It skips and
+    /// forgets those that have left the cluster.
+    pub(super) fn reach_available(
         chosen: &SelectedMachines,
         options: &MachineOptions,
         output: &mut dyn Console,
     ) -> anyhow::Result<Self> {
-        let SelectedMachines { targets, failed } = chosen;
-        options.expected_cluster.iter().try_for_each(|expected| expected.check_targets(targets))?;
-        for (name, error) in failed {
+        let (mut fleet, settings) = Self::begin(chosen, options, output)?;
+        let entry = options.remembered.as_ref().map(|remembered| &remembered.entry);
+        let mut gone = Vec::new();
+        for (target, attempt) in
+            chosen.targets.iter().zip(available::connect(&chosen.targets, settings, entry))
+        {
+            let name = &target.name;
+            match attempt {
+                Attempt::Connected(machine) => {
+                    if options.verbose {
+                        output.note(&format!("{name}: connected"));
+                    }
+                    fleet.machines.push(*machine);
+                }
+                Attempt::Failed(error) => {
+                    report_failure(name, &error, output);
+                    fleet.failed.push(name.clone());
+                }
+                Attempt::Absent(Absence::Down(node)) => {
+                    output.note(&format!(
+                        "note: {name} is down. If it is lost, `corediscover force-leave {}` removes it from the cluster",
+                        quote(&node)
+                    ));
+                    fleet.failed.push(name.clone());
+                    fleet.down.push(name.clone());
+                }
+                Attempt::Absent(Absence::Gone) => gone.push(target),
+            }
+        }
+        // Only the right cluster's word counts.
+        options.expected_cluster.iter().try_for_each(|expected| expected.check_machines(&fleet.machines))?;
+        for target in gone {
+            let machine_id = entry.and_then(|entry| entry.machine_id_of(target));
+            machine_id.inspect(|id| remembered::forget(id, output));
+            let effect = if machine_id.is_some() { "this computer forgets it" } else { "it is skipped" };
+            output.note(&format!("note: {} has left the cluster, so {effect}", target.name));
+        }
+        Ok(fleet)
+    }
+
+    /// Runs the checks that need no connection. Returns a fleet without machines, and the settings for connecting.
+    fn begin(
+        chosen: &SelectedMachines,
+        options: &MachineOptions,
+        output: &mut dyn Console,
+    ) -> anyhow::Result<(Self, Settings)> {
+        options.expected_cluster.iter().try_for_each(|expected| expected.check_targets(&chosen.targets))?;
+        for (name, error) in &chosen.failed {
             report_failure(name, error, output);
         }
         let settings = options.settings()?;
         // Install the signal handlers only now, because vagrant, which ran earlier, handles signals itself.
         restore_at_signals()?;
+        let failed = chosen.failed.iter().map(|(name, _)| name.clone()).collect();
+        Ok((Self { failed, ..Self::default() }, settings))
+    }
+
+    /// Connects to these machines, and reports each failure as it occurs.
+    pub(super) fn reach_these(
+        chosen: &SelectedMachines,
+        options: &MachineOptions,
+        output: &mut dyn Console,
+    ) -> anyhow::Result<Self> {
+        let (mut fleet, settings) = Self::begin(chosen, options, output)?;
+        let targets = &chosen.targets;
         let results = on_all(
             targets,
             |target| Machine::reach(target, &settings),
@@ -46,8 +128,6 @@ impl Fleet {
                 Err(error) => report_failure(&targets[number].name, error, output),
             },
         );
-        let failed = failed.iter().map(|(name, _)| name.clone()).collect();
-        let mut fleet = Self { machines: Vec::new(), failed };
         for (target, result) in targets.iter().zip(results) {
             match result {
                 Ok(machine) => fleet.machines.push(machine),
@@ -91,6 +171,21 @@ impl Fleet {
             }
         }
         worked
+    }
+
+    /// The indexes of the machines that have not failed.
+    pub(super) fn working(&self) -> Vec<usize> {
+        (0..self.machines.len()).filter(|at| !self.failed.contains(&self.machines[*at].target.name)).collect()
+    }
+
+    /// Stops counting the machines that are down as failures, for a command that can do its job without them.
+    pub(super) fn excuse_down(&mut self) {
+        self.failed.retain(|name| !self.down.contains(name));
+    }
+
+    pub(super) fn targets(&self) -> SelectedMachines {
+        let targets = self.machines.iter().map(|machine| machine.target.clone()).collect();
+        SelectedMachines { targets, failed: Vec::new() }
     }
 
     /// Tries the machines in turn, and returns the first result, or else the first error. `work` must be safe to repeat.

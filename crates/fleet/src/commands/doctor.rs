@@ -18,8 +18,8 @@ pub struct Options {
 
 /// Exits with status 1 if there is an error or a machine could not be checked.
 pub fn run(machines: &MachineOptions, options: &Options, output: &mut dyn Console) -> anyhow::Result<u8> {
-    let machines = &super::remembered::or_remembered(machines, &options.hosts).overridden_by(&options.hosts);
-    let mut fleet = Fleet::reach_these(&machines.or_hosts("doctor", &options.hosts)?, machines, output)?;
+    let machines = &machines.overridden_by(&options.hosts);
+    let mut fleet = Fleet::reach_hosts("doctor", &options.hosts, machines, output)?;
     let all: Vec<usize> = (0..fleet.machines.len()).collect();
     let examined = fleet.on(&all, |_, machine| machine.examine(), |_| None, output);
     let name = |number: usize| fleet.machines[number].target.name.clone();

@@ -1,4 +1,4 @@
-//! Keeps a command away from every cluster except the one that `COREDISCOVER_CLUSTER` names.
+//! Keeps a command away from every cluster except the remembered one that was selected.
 //!
 //! Other variables, the local agent and positional hosts can all lead to another cluster. The host names are compared first,
 //! which needs no connection. A machine can have several names, so the machine-ids and the cluster id are compared as well.
@@ -6,7 +6,6 @@
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_host::console::Usage;
 use corediscover_host::hint::fault;
-use corediscover_provision::model::units::AGENT;
 use corediscover_scheduler::operations::cluster::Cluster;
 use corediscover_scheduler::operations::transport::AgentTransport;
 use corediscover_ssh::model::machines::Target;
@@ -16,10 +15,19 @@ use super::relay::SshRelay;
 use super::remembered::{CLUSTER_VARIABLE, Clusters, Entry, name_in_environment};
 use crate::Machine;
 
-/// The cluster that the environment names, for a command line that selects none.
+/// How a remembered cluster was selected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    Flag,
+    Environment,
+    /// It is the only one, or it has a host that the command names.
+    Default,
+}
+
 #[derive(Debug, Clone)]
 pub struct ExpectedCluster {
-    name: String,
+    pub(super) name: String,
+    origin: Origin,
     /// Whether the command may form the cluster, which then need not be remembered yet.
     may_be_new: bool,
     /// Whether `--endpoint` is on the command line, so that only the machines are checked.
@@ -49,14 +57,19 @@ impl From<Overview> for Reported {
 impl Reported {
     /// A restored cluster has the id of its original, so it must also have a remembered machine.
     fn matches(&self, entry: &Entry) -> bool {
-        self.id == entry.id && self.machine_ids.iter().any(|id| entry.has_machine(id))
+        (self.id == entry.id || entry.id.is_empty())
+            && self.machine_ids.iter().any(|id| entry.has_machine(id))
     }
 }
 
 impl ExpectedCluster {
     /// Returns `None` if the variable is unset or empty.
     pub fn from_environment(has_explicit_agent: bool) -> Option<Self> {
-        name_in_environment().map(|name| Self { name, may_be_new: false, has_explicit_agent })
+        name_in_environment().map(|name| Self { has_explicit_agent, ..Self::new(&name, Origin::Environment) })
+    }
+
+    pub(super) fn new(name: &str, origin: Origin) -> Self {
+        Self { name: name.to_owned(), origin, may_be_new: false, has_explicit_agent: false }
     }
 
     pub(super) fn or_new(self) -> Self {
@@ -79,10 +92,10 @@ impl ExpectedCluster {
     pub(super) fn check_machines(&self, machines: &[Machine]) -> anyhow::Result<()> {
         let reached: Vec<_> = machines
             .iter()
-            .map(|Machine { target, survey, .. }| Reached {
-                name: &target.name,
-                machine_id: &survey.machine_id,
-                has_agent: survey.all_units().any(|unit| unit.name == AGENT),
+            .map(|machine| Reached {
+                name: &machine.target.name,
+                machine_id: &machine.survey.machine_id,
+                has_agent: machine.has_agent(),
             })
             .collect();
         // Without a leader, each attempt costs a timeout. One is enough if all machines are remembered.
@@ -153,20 +166,31 @@ impl ExpectedCluster {
     }
 
     fn conflict(&self, reason: &str) -> anyhow::Error {
+        let name = &self.name;
         let flag = if self.may_be_new { "--cluster" } else { "--machines" };
-        fault(
-            format!("{CLUSTER_VARIABLE} names `{}`, but {reason}", self.name),
-            format!(
-                "correct or unset {CLUSTER_VARIABLE} or {MACHINES_VARIABLE}, or override them with {flag}"
+        match self.origin {
+            Origin::Environment => fault(
+                format!("{CLUSTER_VARIABLE} names `{name}`, but {reason}"),
+                format!(
+                    "correct or unset {CLUSTER_VARIABLE} or {MACHINES_VARIABLE}, or override them with {flag}"
+                ),
             ),
-        )
+            Origin::Flag => fault(
+                format!("--cluster names `{name}`, but {reason}"),
+                "`corediscover cluster list` shows the remembered clusters and their machines",
+            ),
+            Origin::Default => fault(
+                format!("this computer remembers the cluster `{name}`, but {reason}"),
+                "if the cluster was rebuilt, `corediscover cluster add HOST` remembers it anew",
+            ),
+        }
         .context(Usage("the cluster is ambiguous"))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Clusters, ExpectedCluster, Reached, Reported};
+    use super::{Clusters, ExpectedCluster, Origin, Reached, Reported};
 
     /// Machines whose names begin with `blank` have no agent. `reported` is the cluster id, followed by its machines.
     fn accepts(name: &str, may_be_new: bool, machines: &[&str], reported: &[&str]) -> bool {
@@ -184,7 +208,7 @@ mod tests {
             id: (*id).to_owned(),
             machine_ids: machines.iter().map(|id| (*id).to_owned()).collect(),
         });
-        let expected = ExpectedCluster { name: name.to_owned(), may_be_new, has_explicit_agent: false };
+        let expected = ExpectedCluster { may_be_new, ..ExpectedCluster::new(name, Origin::Environment) };
         expected.compare(&clusters, &machines, |_| reported).is_ok()
     }
 

@@ -27,8 +27,7 @@ pub(super) fn until_formed(
     output: &mut dyn Console,
 ) -> bool {
     let end = Instant::now() + wait;
-    let has_failed = |number: &usize| fleet.failed.contains(&fleet.machines[*number].target.name);
-    let awaited: Vec<usize> = (0..fleet.machines.len()).filter(|number| !has_failed(number)).collect();
+    let awaited = fleet.working();
     let expected: Vec<Expected<'_>> = awaited.iter().map(|number| expected[*number]).collect();
     let outside = loop {
         // If the SSH connection is lost while waiting, the agent counts as not having joined.
@@ -77,8 +76,7 @@ fn lacks_token(machine: &Machine) -> bool {
 /// Waits until the units of all machines have their tokens. A machine without them is marked as failed.
 pub(super) fn until_units_have_tokens(fleet: &mut Fleet, wait: Duration, output: &mut dyn Console) {
     let end = Instant::now() + wait;
-    let has_failed = |number: &usize| fleet.failed.contains(&fleet.machines[*number].target.name);
-    let awaited: Vec<usize> = (0..fleet.machines.len()).filter(|number| !has_failed(number)).collect();
+    let awaited = fleet.working();
     fleet.on(&awaited, |_, machine| retry_until(end, || machine.check_unit_tokens()), |()| None, output);
 }
 
@@ -93,32 +91,25 @@ pub(super) fn retry_until(end: Instant, check: impl Fn() -> anyhow::Result<()>) 
 }
 
 /// Waits until our units are running on all machines. A machine with a unit that is down is marked as failed.
-/// Warns about machines whose containers do not use the resolver yet.
 pub(super) fn until_units_run(fleet: &mut Fleet, output: &mut dyn Console) {
     let end = Instant::now() + UNITS_WAIT;
-    let has_failed = |number: &usize| fleet.failed.contains(&fleet.machines[*number].target.name);
-    let awaited: Vec<usize> = (0..fleet.machines.len()).filter(|number| !has_failed(number)).collect();
+    let awaited = fleet.working();
     let mut starting = Vec::new();
-    let work = |_, machine: &Machine| -> anyhow::Result<(Facts, Option<String>)> {
+    let work = |_, machine: &Machine| -> anyhow::Result<Facts> {
         let mut facts = machine.read_facts()?;
         while !facts.starting.is_empty() && Instant::now() < end {
             std::thread::sleep(LOOK_INTERVAL);
             facts = machine.read_facts()?;
         }
         let down = [&facts.down[..], &facts.restarting].concat();
-        let Some(unit) = down.first() else {
-            let warning = machine.container_dns_warning(&facts)?;
-            return Ok((facts, warning));
-        };
+        let Some(unit) = down.first() else { return Ok(facts) };
         let journal = machine.journal(unit, JOURNAL_LINES)?;
         Err(fault(
             format!("{} is not running; its log ends with:\n{}", down.join(" and "), journal.trim_end()),
-            "run `corediscover doctor` on that machine to find the cause, then run this command again",
+            "run `corediscover fleet doctor` to find the cause, then run this command again",
         ))
     };
-    for (number, (Facts { starting: units, .. }, _)) in
-        fleet.on(&awaited, work, |(_, warning)| warning.clone(), output)
-    {
+    for (number, Facts { starting: units, .. }) in fleet.on(&awaited, work, |_| None, output) {
         starting.extend(units.iter().map(|unit| format!("{}: {unit}", fleet.machines[number].target.name)));
     }
     if !starting.is_empty() {
@@ -126,25 +117,14 @@ pub(super) fn until_units_run(fleet: &mut Fleet, output: &mut dyn Console) {
     }
 }
 
-/// Prints the member list from one of the machines, followed by next steps.
-pub(super) fn print_members(
-    fleet: &Fleet,
-    status_command: &str,
-    output: &mut dyn Console,
-) -> anyhow::Result<()> {
+/// Prints the member list from one of the machines, and the cluster's risks.
+pub(super) fn print_members(fleet: &Fleet, output: &mut dyn Console) -> anyhow::Result<()> {
     for machine in &fleet.machines {
         if let Some(table) = machine.ask_agent(&["members"])? {
             output.data(&table)?;
             for line in risks(&machine.cluster_status()?) {
                 output.note(&line);
             }
-            let is_secured = machine.security().is_ok_and(|security| security.mode == SecurityMode::On);
-            let program = format!("{}{}", if is_secured { "sudo " } else { "" }, machine.program_name()?);
-            output.note(&format!(
-                "next: on any of these machines, `{program} status` shows the cluster and \
-                 `{program} catalog services` its services; from here, `{status_command}` shows both.\n\
-                 To add a machine, append it to the list and run this command again."
-            ));
             return Ok(());
         }
     }

@@ -18,6 +18,7 @@ use corediscover_ssh::model::machines::{Target, parse_file, parse_list};
 use corediscover_ssh::{Config, Keys, Settings};
 
 use super::expected::ExpectedCluster;
+use super::selection::Remembered;
 use super::vagrant::vagrant;
 
 /// OpenSSH's default private keys, tried in this order when no key is named.
@@ -36,6 +37,11 @@ pub const TOKEN_VARIABLE: &str = "CONSUL_HTTP_TOKEN_FILE";
 #[derive(Clone)]
 pub struct MachineOptions {
     pub machines: Option<String>,
+    pub source: ListSource,
+    /// The value of `--cluster`, if it is on the command line.
+    pub cluster: Option<String>,
+    /// The cluster that [`select`](super::selection::select) has chosen.
+    pub remembered: Option<Remembered>,
     pub vagrant: bool,
     pub user: Option<String>,
     pub identity: Vec<PathBuf>,
@@ -53,9 +59,18 @@ pub struct MachineOptions {
     pub tunnel: Option<String>,
     /// The SSH port of the machines whose addresses come from the scheduler.
     pub ssh_port: Option<u16>,
-    /// The only cluster that the command may reach; `None` if a flag overrides the environment.
+    /// The only cluster that the command may reach. Before the selection, it is the one in the environment, unless a flag
+    /// overrides that.
     pub expected_cluster: Option<ExpectedCluster>,
     pub credentials: Rc<dyn Credentials>,
+}
+
+/// The origin of [`MachineOptions::machines`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ListSource {
+    Flag,
+    Environment,
+    Remembered,
 }
 
 /// Provides access to agents on demand, so that a command reads only the token and certificate files that it needs.
@@ -105,21 +120,32 @@ impl MachineOptions {
 
     /// Lets positional hosts override `COREDISCOVER_CLUSTER`, for a command that leaves the cluster as it is.
     pub(super) fn overridden_by(&self, hosts: &[String]) -> Self {
-        let expected_cluster = self.expected_cluster.clone().filter(|_| hosts.is_empty());
+        let expected_cluster =
+            self.expected_cluster.clone().filter(|_| hosts.is_empty() || self.cluster.is_some());
         Self { expected_cluster, ..self.clone() }
     }
 
-    /// Prepares the options for `fleet up`, whose flag `--cluster` overrides `COREDISCOVER_CLUSTER`.
-    pub(super) fn for_up(&self, cluster: Option<&str>) -> Self {
-        let expected = self.expected_cluster.clone().filter(|_| cluster.is_none());
-        Self { expected_cluster: expected.map(ExpectedCluster::or_new), ..self.clone() }
+    /// The name of the remembered cluster, if a flag or the environment has selected it by that name.
+    pub(super) fn named_cluster(&self) -> Option<&str> {
+        self.remembered
+            .as_ref()
+            .filter(|remembered| remembered.is_named)
+            .map(|remembered| remembered.name.as_str())
+    }
+
+    /// The machines of the remembered cluster, whichever machines the flags select.
+    pub(super) fn remembered_targets(&self) -> anyhow::Result<SelectedMachines> {
+        let list = self.remembered.as_ref().map(|remembered| parse_list(&remembered.entry.list()));
+        Ok(SelectedMachines { targets: list.transpose()?.unwrap_or_default(), failed: Vec::new() })
     }
 
     /// Selects `hosts` if there is no other way to reach the cluster.
     pub(super) fn or_listed(&self, hosts: &[String]) -> Self {
-        let machines =
-            if self.has_list() || self.uses_agent() { self.machines.clone() } else { Some(hosts.join(",")) };
-        Self { machines, ..self.clone() }
+        if self.has_list() || self.uses_agent() { self.clone() } else { self.with_hosts(hosts) }
+    }
+
+    fn with_hosts(&self, hosts: &[String]) -> Self {
+        Self { machines: Some(hosts.join(",")), source: ListSource::Flag, ..self.clone() }
     }
 
     /// The existing files of the operator's SSH keys, the given ones first.
@@ -139,8 +165,8 @@ impl MachineOptions {
             return vagrant();
         }
         let Some(text) = self.list() else {
-            let advice =
-                "use --machines with host-1,host-2 or a file with one machine per line, or use --vagrant";
+            let advice = "use --machines with host-1,host-2 or a file with one machine per line, or use --vagrant. \
+                 `corediscover cluster add HOST` remembers an existing cluster for all commands";
             return Err(
                 fault("no machines were given", advice).context(Usage("fleet needs a list of machines"))
             );
@@ -154,6 +180,9 @@ impl MachineOptions {
     pub(super) fn command(&self, words: &[&str]) -> String {
         let mut line = vec!["corediscover".to_owned(), "fleet".to_owned()];
         let mut add = |flag: &str, value: &str| line.extend([flag.to_owned(), value.to_owned()]);
+        if let Some(name) = &self.cluster {
+            add("--cluster", name);
+        }
         if let Some(machines) = self.list().filter(|_| self.listed()) {
             add("--machines", machines);
         }
@@ -161,7 +190,7 @@ impl MachineOptions {
             add("--tunnel", tunnel);
         }
         if let Some(user) = &self.user {
-            add("--user", user);
+            add("--ssh-user", user);
         }
         for path in &self.identity {
             add("--identity", &path.display().to_string());
@@ -182,8 +211,7 @@ impl MachineOptions {
 
     /// Like [`Self::command`], but selects `hosts` if the machines were given as positional arguments.
     pub(super) fn command_for(&self, hosts: &[String], words: &[&str]) -> String {
-        let machines = if hosts.is_empty() { self.machines.clone() } else { Some(hosts.join(",")) };
-        Self { machines, ..self.clone() }.command(words)
+        if hosts.is_empty() { self.command(words) } else { self.with_hosts(hosts).command(words) }
     }
 
     /// Builds the command line that runs `fleet up` on this machine alone, with the same login flags. Returns
@@ -228,7 +256,8 @@ impl MachineOptions {
                 continue;
             }
             let is_meant = |other: &&Target| other.name == target.name || other.host == target.name;
-            let found = listed.targets.iter().find(is_meant).cloned();
+            let by_node = || self.remembered.as_ref()?.entry.target_of_node(&target.name);
+            let found = listed.targets.iter().find(is_meant).cloned().or_else(by_node);
             chosen.targets.push(found.unwrap_or(target));
         }
         Ok(chosen)
@@ -246,7 +275,7 @@ impl MachineOptions {
 
     /// Whether `--machines` was given on the command line rather than by the environment variable.
     fn listed(&self) -> bool {
-        self.list().is_some() && self.machines != std::env::var(MACHINES_VARIABLE).ok()
+        self.list().is_some() && self.source == ListSource::Flag
     }
 
     /// Reads the value of `--machines`: the file of that name if it exists, else a list of hosts.

@@ -5,9 +5,11 @@
 
 mod acme;
 pub mod apply;
+mod available;
 mod backend;
 pub mod backup;
 mod binaries;
+pub mod cluster;
 mod connected;
 pub mod doctor;
 pub mod down;
@@ -27,6 +29,7 @@ pub mod remembered;
 pub mod rollback;
 pub mod scheduled;
 pub mod secure;
+pub mod selection;
 pub mod session;
 pub mod ssh;
 pub mod ui_token;

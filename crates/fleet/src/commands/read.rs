@@ -38,14 +38,13 @@ pub fn status(
     options: StatusOptions,
     output: &mut dyn Console,
 ) -> anyhow::Result<u8> {
-    let machines = &super::remembered::or_remembered(machines, &options.units);
     if options.units.is_empty() {
         return overview::status(&mut Fleet::reach(machines, output)?, options.json, output);
     }
     let may_be_hosts = options.units.iter().all(|word| may_be_host(word));
     if may_be_hosts && !machines.has_list() && !machines.uses_agent() {
         let machines = &machines.overridden_by(&options.units);
-        let mut fleet = Fleet::reach_these(&machines.or_hosts("status", &options.units)?, machines, output)?;
+        let mut fleet = Fleet::reach_hosts("status", &options.units, machines, output)?;
         return overview::status(&mut fleet, options.json, output);
     }
     let mut fleet = reach_holders(machines, &options.units, output)?;
@@ -91,7 +90,7 @@ pub fn status(
 }
 
 /// Whether an argument is neither a path, a full unit name, nor a numbered instance such as `web@1`.
-fn may_be_host(word: &str) -> bool {
+pub fn may_be_host(word: &str) -> bool {
     let is_numbered =
         word.rsplit('@').next().is_some_and(|last| last.bytes().all(|byte| byte.is_ascii_digit()));
     !word.contains('/') && !is_numbered && unit_name::fault(word).is_some()

@@ -1,18 +1,20 @@
-//! The clusters that `fleet up` remembers on the workstation, so that `deploy` and `app` need no list of machines.
+//! The clusters that `fleet up` remembers on the workstation, so that later commands need no list of machines.
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::path::PathBuf;
 
 use anyhow::Context as _;
-use corediscover_host::console::{Console, Usage};
+use corediscover_host::console::Console;
 use corediscover_host::files::{MODE_PRIVATE, create_private_folder, read_at_most, write_atomic};
-use corediscover_host::hint::{causes, fault};
+use corediscover_host::hint::causes;
 use corediscover_host::versioned::Format;
 use corediscover_ssh::model::machines::{SSH_PORT, Target};
 use serde::{Deserialize, Serialize};
 
 use super::connected::Fleet;
-use super::machines::MachineOptions;
+use super::machines::{MACHINES_VARIABLE, MachineOptions};
+use crate::{Machine, on_all};
 
 /// The variable that provides the default for `--cluster`.
 pub const CLUSTER_VARIABLE: &str = "COREDISCOVER_CLUSTER";
@@ -24,36 +26,81 @@ const FIRST_NAME: &str = "default";
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct Entry {
-    /// The scheduler's cluster id.
+    /// The scheduler's cluster id; empty for a cluster without the scheduler.
     #[serde(rename = "ID")]
     pub(super) id: String,
     /// `[user@]host[:port]`, by machine-id.
-    machines: BTreeMap<String, String>,
-    user: Option<String>,
-    identity: Vec<PathBuf>,
-    known_hosts: Option<PathBuf>,
-    signing_key: Option<PathBuf>,
-    tunnel: Option<String>,
+    pub(super) machines: BTreeMap<String, String>,
+    /// The node names, by machine-id. Release 0.4 ignores and omits them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) nodes: BTreeMap<String, String>,
+    pub(super) user: Option<String>,
+    pub(super) identity: Vec<PathBuf>,
+    pub(super) known_hosts: Option<PathBuf>,
+    pub(super) signing_key: Option<PathBuf>,
+    pub(super) tunnel: Option<String>,
+}
+
+/// Whether two entries have the same host and port, for any users.
+pub(super) fn is_same_host(one: &Target, other: &Target) -> bool {
+    one.host.eq_ignore_ascii_case(&other.host)
+        && one.port.unwrap_or(SSH_PORT) == other.port.unwrap_or(SSH_PORT)
 }
 
 impl Entry {
+    fn of(fleet: &Fleet, options: &MachineOptions) -> Self {
+        let absolute = |path: &PathBuf| std::path::absolute(path).ok();
+        let by_id = |value: fn(&Machine) -> String| {
+            fleet.machines.iter().map(|machine| (machine.survey.machine_id.clone(), value(machine))).collect()
+        };
+        Self {
+            id: String::new(),
+            machines: by_id(|machine| machine.target.spoken()),
+            nodes: by_id(|machine| machine.survey.node_name()),
+            user: options.user.clone(),
+            identity: options.identity.iter().filter_map(absolute).collect(),
+            known_hosts: options.known_hosts.as_ref().and_then(absolute),
+            signing_key: options.signing_key.as_ref().and_then(absolute),
+            tunnel: options.tunnel.clone(),
+        }
+    }
+
+    /// The machines as a value of `--machines`, in the order of their names.
+    pub(super) fn list(&self) -> String {
+        Vec::from_iter(self.machines.values().map(String::as_str).collect::<BTreeSet<_>>()).join(",")
+    }
+
     pub(super) fn has_machine(&self, machine_id: &str) -> bool {
         self.machines.contains_key(machine_id)
     }
 
-    /// Whether a machine is remembered with this host and port, for any user.
+    pub(super) fn machine_id_of(&self, target: &Target) -> Option<&str> {
+        let is_meant = |known: &str| Target::parse(known).is_ok_and(|known| is_same_host(&known, target));
+        self.machines.iter().find(|(_, known)| is_meant(known)).map(|(id, _)| id.as_str())
+    }
+
     pub(super) fn has_host(&self, target: &Target) -> bool {
-        let address = |target: &Target| (target.host.to_ascii_lowercase(), target.port.unwrap_or(SSH_PORT));
-        self.machines
-            .values()
-            .any(|known| Target::parse(known).is_ok_and(|known| address(&known) == address(target)))
+        self.machine_id_of(target).is_some()
+    }
+
+    pub(super) fn target_of_node(&self, node: &str) -> Option<Target> {
+        let (id, _) = self.nodes.iter().find(|(_, name)| *name == node)?;
+        Target::parse(self.machines.get(id)?).ok()
+    }
+
+    fn has_id_of(&self, other: &Self) -> bool {
+        !self.id.is_empty() && self.id == other.id
+    }
+
+    fn shares_machines(&self, other: &Self) -> bool {
+        self.machines.keys().any(|id| other.has_machine(id))
     }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct Clusters {
-    clusters: BTreeMap<String, Entry>,
+    pub(super) clusters: BTreeMap<String, Entry>,
 }
 
 impl Clusters {
@@ -66,14 +113,24 @@ impl Clusters {
     pub(super) fn read() -> anyhow::Result<Self> {
         let Ok(path) = Self::path() else { return Ok(Self::default()) };
         let Some(bytes) = read_at_most(&path, FILE_BYTES_MAX)? else { return Ok(Self::default()) };
-        let advice = "delete the file, and run `corediscover fleet up HOST...` again";
+        let advice = "delete the file, and run `corediscover cluster add HOST` for each cluster";
         FORMAT.decode(&bytes).map_err(|error| error.about(&path, advice))
     }
 
-    fn write(&self) -> anyhow::Result<()> {
+    /// Changes the file. The lock keeps two commands from losing one another's change.
+    pub(super) fn update<T>(change: impl FnOnce(&mut Self) -> anyhow::Result<T>) -> anyhow::Result<T> {
         let path = Self::path()?;
-        path.parent().map(create_private_folder).transpose()?;
-        write_atomic(&path, &FORMAT.encode(self)?, MODE_PRIVATE)
+        let directory = path.parent().context("the file has no directory")?;
+        create_private_folder(directory)?;
+        let lock = File::open(directory).and_then(|lock| lock.lock().map(|()| lock));
+        let _lock = lock.with_context(|| format!("cannot lock {}", directory.display()))?;
+        let before = Self::read()?;
+        let mut after = before.clone();
+        let result = change(&mut after)?;
+        if after != before {
+            write_atomic(&path, &FORMAT.encode(&after)?, MODE_PRIVATE)?;
+        }
+        Ok(result)
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&Entry> {
@@ -87,30 +144,23 @@ impl Clusters {
     /// Whether `entry` can be stored as `name` without renaming or replacing a remembered cluster. A variable stays in a shell
     /// for a long time, so only the flag may do that.
     fn is_vacant(&self, name: &str, entry: &Entry, is_restored: bool) -> bool {
-        let is_same = |old: &Entry| {
-            (old.id == entry.id && !is_restored) || entry.machines.keys().any(|id| old.has_machine(id))
-        };
+        let is_same = |old: &Entry| (old.has_id_of(entry) && !is_restored) || old.shares_machines(entry);
         self.get(name).is_none() && self.name_of(is_same).is_none()
     }
 
     /// Stores an entry, and returns its name. A cluster that was rebuilt on the same machines keeps its name.
     fn insert(&mut self, wanted: Option<&str>, mut entry: Entry) -> String {
         // A restored cluster has the id of its original, so shared machines are the better evidence.
-        let shares_machines =
-            |old: &Entry| old.machines.keys().any(|machine| entry.machines.contains_key(machine));
-        let by_id = || self.clusters.iter().find(|(_, old)| old.id == entry.id);
-        let known = self
-            .clusters
-            .iter()
-            .find(|(_, old)| shares_machines(old))
-            .or_else(by_id)
-            .map(|(name, _)| name.clone());
+        let known = self.name_of(|old| old.shares_machines(&entry));
+        let known = known.or_else(|| self.name_of(|old| old.has_id_of(&entry))).map(str::to_owned);
         let old = known.as_ref().and_then(|name| self.clusters.remove(name));
-        if let Some(mut old) = old.filter(|old| old.id == entry.id) {
+        if let Some(mut old) = old.filter(|old| old.id == entry.id || old.id.is_empty()) {
             // A reinstalled machine has a new machine-id.
             old.machines.retain(|_, target| !entry.machines.values().any(|new| new == target));
             old.machines.append(&mut entry.machines);
-            entry.machines = old.machines;
+            old.nodes.append(&mut entry.nodes);
+            old.nodes.retain(|id, _| old.machines.contains_key(id));
+            (entry.machines, entry.nodes) = (old.machines, old.nodes);
         }
         let unused = (1..)
             .map(|number| if number == 1 { FIRST_NAME.to_owned() } else { format!("cluster-{number}") })
@@ -130,25 +180,6 @@ impl Clusters {
         self.clusters.insert(name.clone(), entry);
         name
     }
-
-    fn select(&self, name: Option<&str>) -> anyhow::Result<Option<&Entry>> {
-        let names = self.clusters.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
-        match name {
-            Some(name) => self.clusters.get(name).map(Some).ok_or_else(|| {
-                let known = if names.is_empty() { String::new() } else { format!("use one of {names}, or ") };
-                fault(
-                    format!("no cluster is remembered as `{name}`"),
-                    format!("{known}run `corediscover fleet up --cluster NAME HOST...`"),
-                )
-            }),
-            None if self.clusters.len() > 1 => Err(fault(
-                format!("several clusters are remembered: {names}"),
-                format!("select one with --cluster or {CLUSTER_VARIABLE}"),
-            )
-            .context(Usage("the cluster is ambiguous"))),
-            None => Ok(self.clusters.values().next()),
-        }
-    }
 }
 
 /// The value of [`CLUSTER_VARIABLE`], unless it is empty.
@@ -158,91 +189,96 @@ pub(super) fn name_in_environment() -> Option<String> {
         .map(|name| name.to_string_lossy().into_owned())
 }
 
-/// Completes the options from a remembered cluster, unless they list machines. Also returns that cluster's id.
-pub fn recall(
-    options: MachineOptions,
-    name: Option<&str>,
-) -> anyhow::Result<(MachineOptions, Option<String>)> {
-    if options.are_named() || (options.has_list() && name.is_none()) {
-        return Ok((options, None));
+/// Remembers the connected machines, and returns the cluster's name.
+pub(super) fn store(
+    fleet: &Fleet,
+    options: &MachineOptions,
+    is_restored: bool,
+    output: &mut dyn Console,
+) -> anyhow::Result<String> {
+    let mut entry = Entry::of(fleet, options);
+    // A configuration file can override the name in the unit.
+    let statuses = on_all(&fleet.machines, |machine| machine.cluster_status().unwrap_or_default(), |_, _| {});
+    for (machine, status) in fleet.machines.iter().zip(statuses) {
+        entry
+            .nodes
+            .extend(status["node"].as_str().map(|node| (machine.survey.machine_id.clone(), node.to_owned())));
     }
-    let clusters = Clusters::read()?;
-    let Some(entry) = clusters.select(name)?.cloned() else { return Ok((options, None)) };
-    // Only a connection can show whether hosts that are not remembered belong to the cluster.
-    let needs_check = options.expected_cluster.is_some()
-        && options.has_list()
-        && !options.targets()?.targets.iter().all(|target| entry.has_host(target));
-    let remembered = entry.machines.into_values().collect::<Vec<_>>().join(",");
-    let options = MachineOptions {
-        machines: if needs_check { options.machines } else { Some(remembered) },
-        expected_cluster: options.expected_cluster.filter(|_| needs_check),
-        user: options.user.or(entry.user),
-        identity: if options.identity.is_empty() { entry.identity } else { options.identity },
-        known_hosts: options.known_hosts.or(entry.known_hosts),
-        signing_key: options.signing_key.or(entry.signing_key),
-        tunnel: options.tunnel.or(entry.tunnel),
-        ..options
-    };
-    Ok((options, Some(entry.id)))
+    if fleet.has_scheduler() {
+        entry.id = fleet.cluster().overview()?.cluster;
+    }
+    Clusters::update(|clusters| {
+        let variable = name_in_environment().filter(|name| clusters.is_vacant(name, &entry, is_restored));
+        let name = options.cluster.as_deref().or(variable.as_deref());
+        let name =
+            if is_restored { clusters.insert_restored(name, entry) } else { clusters.insert(name, entry) };
+        announce(clusters, &name, output);
+        Ok(name)
+    })
 }
 
-/// Selects the remembered cluster for a read-only command that was given no machines. If that is not possible, the
-/// options stay as they are, and the command asks for `--machines`.
-pub(super) fn or_remembered(options: &MachineOptions, hosts: &[String]) -> MachineOptions {
-    if !hosts.is_empty() || options.has_list() || options.uses_agent() {
-        return options.clone();
-    }
-    let name = name_in_environment();
-    recall(options.clone(), name.as_deref()).map_or_else(|_| options.clone(), |(recalled, _)| recalled)
+/// Makes the hints that follow select the cluster by its name.
+fn announce(clusters: &Clusters, name: &str, output: &mut dyn Console) {
+    let is_default = name_in_environment().map_or(clusters.clusters.len() == 1, |variable| variable == name);
+    let is_overridden = std::env::var_os(MACHINES_VARIABLE).is_some_and(|list| !list.is_empty());
+    output.use_cluster(name, is_default && !is_overridden);
 }
 
 /// Remembers the machines after `fleet up`. A failure is only a warning, because the cluster works anyway.
 pub(super) fn remember(
     fleet: &Fleet,
     options: &MachineOptions,
-    name: Option<&str>,
     is_restored: bool,
     output: &mut dyn Console,
 ) -> Option<String> {
-    let absolute = |path: &PathBuf| std::path::absolute(Path::new(path)).ok();
-    let store = || {
-        let machines = fleet.machines.iter().map(|one| (one.survey.machine_id.clone(), one.target.spoken()));
-        let entry = Entry {
-            id: fleet.cluster().overview()?.cluster,
-            machines: machines.collect(),
-            user: options.user.clone(),
-            identity: options.identity.iter().filter_map(absolute).collect(),
-            known_hosts: options.known_hosts.as_ref().and_then(absolute),
-            signing_key: options.signing_key.as_ref().and_then(absolute),
-            tunnel: options.tunnel.clone(),
-        };
-        let mut clusters = Clusters::read()?;
-        let variable = name_in_environment().filter(|name| clusters.is_vacant(name, &entry, is_restored));
-        let name = name.or(variable.as_deref());
-        let name =
-            if is_restored { clusters.insert_restored(name, entry) } else { clusters.insert(name, entry) };
-        clusters.write().map(|()| name)
-    };
-    let warn = |error: &anyhow::Error| {
-        output.note(&format!(
-            "warning: cannot remember the machines, so `deploy` and `app` need --machines: {}",
-            causes(error)
-        ));
-    };
-    store().inspect_err(warn).ok()
+    // The addresses of Vagrant's machines are valid only in its directory.
+    if options.vagrant || options.no_scheduler {
+        return None;
+    }
+    store(fleet, options, is_restored, output).inspect_err(|error| warn(error, output)).ok()
 }
 
-/// Forgets a machine that `fleet down` has removed.
+/// Remembers a new cluster before it has formed, so that the commands which repair it find its machines. It replaces no entry.
+pub(super) fn remember_unfinished(fleet: &Fleet, options: &MachineOptions, output: &mut dyn Console) {
+    if options.vagrant || options.no_scheduler {
+        return;
+    }
+    let entry = Entry::of(fleet, options);
+    let stored = Clusters::update(|clusters| {
+        let wanted = options.cluster.clone().or_else(name_in_environment);
+        let known = clusters.name_of(|old| old.shares_machines(&entry)).map(str::to_owned);
+        let name = match known.or_else(|| wanted.clone().filter(|name| clusters.get(name).is_some())) {
+            Some(name) => name,
+            None => clusters.insert(wanted.as_deref(), entry),
+        };
+        announce(clusters, &name, output);
+        Ok(())
+    });
+    // The end of `fleet up` tries again, and warns if that fails too.
+    drop(stored);
+}
+
+fn warn(error: &anyhow::Error, output: &mut dyn Console) {
+    output.note(&format!(
+        "warning: cannot remember the machines, so later commands need --machines: {}",
+        causes(error)
+    ));
+}
+
+/// Forgets a machine that has left its cluster.
 pub(super) fn forget(machine_id: &str, output: &mut dyn Console) {
-    let update = |before: Clusters| {
-        let mut after = before.clone();
-        after.clusters.retain(|_, entry| {
+    let remove = |clusters: &mut Clusters| {
+        clusters.clusters.retain(|_, entry| {
             entry.machines.remove(machine_id);
+            entry.nodes.remove(machine_id);
             !entry.machines.is_empty()
         });
-        if after == before { Ok(()) } else { after.write() }
+        Ok(())
     };
-    if let Err(error) = Clusters::read().and_then(update) {
+    let is_known =
+        Clusters::read().map(|clusters| clusters.name_of(|entry| entry.has_machine(machine_id)).is_some());
+    if let Err(error) = is_known.and_then(|is_known| if is_known { Clusters::update(remove) } else { Ok(()) })
+    {
         output.note(&format!("warning: cannot update the remembered clusters: {}", causes(&error)));
     }
 }
@@ -257,15 +293,23 @@ mod tests {
     }
 
     #[test]
-    fn added_machines_join_their_cluster_and_a_second_cluster_must_be_named() {
+    fn added_machines_join_their_cluster_and_a_rebuilt_one_keeps_its_name() {
         let mut clusters = Clusters::default();
         assert_eq!(clusters.insert(None, entry("one", &["a", "b"])), "default");
         assert_eq!(clusters.insert(Some("live"), entry("one", &["a", "c"])), "live");
-        assert_eq!(clusters.select(None).unwrap(), Some(&entry("one", &["a", "b", "c"])));
+        assert_eq!(clusters.get("live"), Some(&entry("one", &["a", "b", "c"])));
         assert_eq!(clusters.insert(None, entry("two", &["x"])), "default");
-        assert!(clusters.select(None).is_err() && clusters.select(Some("other")).is_err());
         assert_eq!(clusters.insert(None, entry("rebuilt", &["a"])), "live");
-        assert_eq!(clusters.select(Some("live")).unwrap(), Some(&entry("rebuilt", &["a"])));
+        assert_eq!(clusters.get("live"), Some(&entry("rebuilt", &["a"])));
+    }
+
+    #[test]
+    fn clusters_without_the_scheduler_are_told_apart_by_their_machines() {
+        let mut clusters = Clusters::default();
+        assert_eq!(clusters.insert(None, entry("", &["a", "b"])), "default");
+        assert_eq!(clusters.insert(None, entry("", &["x"])), "cluster-2");
+        assert_eq!(clusters.insert(None, entry("one", &["a"])), "default");
+        assert_eq!(clusters.get("default"), Some(&entry("one", &["a", "b"])));
     }
 
     #[test]

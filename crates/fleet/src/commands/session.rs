@@ -33,10 +33,11 @@ impl<'a> Session<'a> {
     /// Connects to the listed machines. One of them is enough.
     pub fn open(options: &'a MachineOptions, output: &mut dyn Console) -> anyhow::Result<Self> {
         if !options.has_list() {
-            let advice = "run `corediscover fleet up --apps HOST...` on this computer, or pass --machines";
+            let advice = "run `corediscover fleet up --apps HOST...` on this computer, or `corediscover cluster add HOST` for an existing cluster";
             return Err(fault("no cluster is known", advice).context(Usage("the command needs machines")));
         }
-        let mut fleet = Fleet::reach(options, output)?;
+        let mut fleet = Fleet::reach_available(&options.targets()?, options, output)?;
+        fleet.excuse_down();
         if fleet.machines.is_empty() {
             return Err(fault("no machine is reachable", "fix the errors above"));
         }

@@ -20,7 +20,7 @@ pub struct Options {
 pub fn run(machines: &MachineOptions, options: &Options, output: &mut dyn Console) -> anyhow::Result<u8> {
     let ttl = duration::format(options.ttl);
     let machines = &machines.overridden_by(&options.hosts);
-    let fleet = Fleet::reach_these(&machines.or_hosts("ui-token", &options.hosts)?, machines, output)?;
+    let fleet = Fleet::reach_hosts("ui-token", &options.hosts, machines, output)?;
     let mut words = vec!["ui-token", "--ttl", &ttl];
     words.extend(options.read_only.then_some("--read-only"));
     for machine in &fleet.machines {

@@ -38,6 +38,18 @@ impl Networks {
         Self { addresses, networks: route.lines().skip(1).filter_map(network).collect() }
     }
 
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.addresses.iter().copied().map(IpAddr::V4)
+    }
+
+    /// The machine's address in a network that also contains `other`.
+    pub(crate) fn address_beside(&self, other: IpAddr) -> Option<IpAddr> {
+        let IpAddr::V4(other) = other else { return None };
+        let mut shared =
+            self.networks.iter().filter(|(network, mask)| u32::from(other) & mask == network & mask);
+        shared.find_map(|network| self.address_in(*network)).filter(|own| *own != other).map(IpAddr::V4)
+    }
+
     fn address_in(&self, (network, mask): (u32, u32)) -> Option<Ipv4Addr> {
         self.addresses.iter().copied().find(|address| u32::from(*address) & mask == network & mask)
     }
@@ -57,10 +69,10 @@ pub fn common(machines: &[Networks]) -> Option<Vec<IpAddr>> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::{Networks, common};
 
-    fn machine(addresses: &[&str]) -> Networks {
+    pub(in crate::model) fn machine(addresses: &[&str]) -> Networks {
         let mut trie =
             "Main:\n  +-- 0.0.0.0/0 3 0 5\n     |-- 0.0.0.0\n        /0 universe UNICAST\nLocal:\n"
                 .to_owned();

@@ -41,7 +41,7 @@ struct Run<'a> {
 pub fn run(machines: &MachineOptions, options: &Options, output: &mut dyn Console) -> anyhow::Result<u8> {
     let wait = options.wait;
     let goal = options.goal;
-    let mut fleet = Fleet::reach_these(&machines.or_hosts("secure", &options.hosts)?, machines, output)?;
+    let mut fleet = Fleet::reach_hosts("secure", &options.hosts, machines, output)?;
     let all: Vec<usize> = (0..fleet.machines.len()).collect();
     let members = fleet.on(&all, |_, machine| machine.read_member(), |_| None, output);
     if !fleet.failed.is_empty() {

@@ -1,5 +1,6 @@
 //! The steps of `fleet up` that need a running cluster.
 
+use corediscover_base::shell::quote;
 use corediscover_catalog::acl::SecurityMode;
 use corediscover_catalog::schedule::signer::Signer;
 use corediscover_host::console::Console;
@@ -8,7 +9,9 @@ use corediscover_provision::model::proxy::IPV6_KEY;
 
 use super::Options;
 use super::federation::Federation;
+use super::firewall::Firewalls;
 use super::network::NetworkRollout;
+use super::proof::Proof;
 use super::protection::Protection;
 use super::restore::Restore;
 use crate::Machine;
@@ -16,7 +19,7 @@ use crate::commands::connected::Fleet;
 use crate::commands::formed::{print_members, until_units_have_tokens, until_units_run};
 use crate::commands::machines::MachineOptions;
 use crate::commands::push::supply_new_machines;
-use crate::commands::remembered::{name_in_environment, remember};
+use crate::commands::remembered::remember;
 use crate::commands::scheduled::setup;
 use crate::commands::{acme, exposure};
 use crate::model::formation::Facts;
@@ -33,6 +36,8 @@ pub(super) struct Completion {
     pub(super) unchanged: Vec<usize>,
     /// Whether each machine has the proxy.
     pub(super) proxies: Vec<bool>,
+    pub(super) firewalls: Firewalls,
+    pub(super) runs_applications: bool,
 }
 
 impl Completion {
@@ -43,7 +48,18 @@ impl Completion {
         options: &Options,
         output: &mut dyn Console,
     ) -> anyhow::Result<u8> {
-        let Self { facts, protection, federation, network, signers, restore, unchanged, proxies } = self;
+        let Self {
+            facts,
+            protection,
+            federation,
+            network,
+            signers,
+            restore,
+            unchanged,
+            proxies,
+            firewalls,
+            runs_applications,
+        } = self;
         let wait = options.wait;
         until_units_run(fleet, output);
         if let Some(restore) = &restore {
@@ -72,13 +88,19 @@ impl Completion {
         }
         let acme = acme::configure(fleet, &options.acme, wait, output);
         let next_steps = restore.map(|restore| restore.finish(fleet, &signers.unwrap_or_default(), wait));
-        print_members(fleet, &machines.command_for(&options.hosts, &["status"]), output)?;
+        let serving =
+            Proof { facts: &facts, proxies: &proxies, firewalls: &firewalls, runs_applications, wait }
+                .run(fleet, output);
+        let name = remember(fleet, machines, options.restore.is_some(), output);
+        print_members(fleet, output)?;
         federation.report(fleet, output);
-        exposure::note_proxies(fleet, |at| proxies[at], output);
+        exposure::note_proxies(fleet, |at| serving.contains(&at), output);
         if let Some(line) = protection.summary(&facts) {
             output.note(&line);
         }
-        remember_machines(fleet, machines, options, output);
+        if fleet.failed.is_empty() && acme.is_ok() {
+            output.note(&next_commands(name.as_deref(), machines, runs_applications));
+        }
         if let Some(text) = next_steps.transpose()? {
             output.note(&text);
         }
@@ -86,16 +108,17 @@ impl Completion {
     }
 }
 
-fn remember_machines(fleet: &Fleet, machines: &MachineOptions, options: &Options, output: &mut dyn Console) {
-    // The addresses of Vagrant's machines are valid only in its directory.
-    if machines.vagrant || machines.no_scheduler || !fleet.has_scheduler() {
-        return;
-    }
-    let name = remember(fleet, machines, options.cluster.as_deref(), options.restore.is_some(), output);
-    let is_named = options.cluster.is_some() || name_in_environment().is_some();
-    if let Some(name) = name.filter(|_| options.apps || options.restore.is_some() || is_named) {
-        output.note(&format!(
-            "this computer remembers the cluster as `{name}`; `corediscover deploy` deploys to it"
-        ));
-    }
+/// `name` is the name under which the cluster was remembered.
+fn next_commands(name: Option<&str>, machines: &MachineOptions, runs_applications: bool) -> String {
+    let Some(name) = name else {
+        return format!("next: `{}` shows the cluster and its services", machines.command(&["status"]));
+    };
+    let deploy = if runs_applications { "\n      `corediscover deploy` deploys a Compose file" } else { "" };
+    format!(
+        "this computer remembers the cluster as `{name}`\n\
+         next: `corediscover fleet status` shows the cluster and its services{deploy}\n      \
+         `corediscover ui` opens its web interface\n      \
+         `corediscover fleet up --cluster {} HOST` adds a machine",
+        quote(name)
+    )
 }

@@ -1,26 +1,31 @@
 //! `fleet up`: builds a cluster from plain machines. The units list the servers, so neither etcd nor
 //! user-data is needed.
 
+mod addresses;
 mod completion;
 mod federation;
+mod firewall;
+mod installation;
 mod network;
+mod preparation;
+mod proof;
 mod protection;
 mod refusal;
 mod restore;
+mod software;
 mod units;
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::ensure;
 use corediscover_base::cluster_key::ClusterKey;
 use corediscover_base::key_ring::KeyRing;
+use corediscover_base::shell::quote;
 use corediscover_base::version::VERSION;
 use corediscover_catalog::acme::SettingsChange;
 use corediscover_host::console::{Console, EXIT_FAILED};
 use corediscover_host::hint::fault;
-use corediscover_host::program::own_path;
 use corediscover_provision::model::binary::BINARY_PATH;
 use corediscover_provision::model::in_force::FILE;
 use corediscover_provision::model::network::NetworkOptions;
@@ -28,7 +33,11 @@ use corediscover_provision::model::wan::Wan;
 
 use self::completion::Completion;
 use self::federation::Federation;
+pub(super) use self::installation::UNCHANGED;
+use self::installation::{defer_proxies, note_kept, restart_each, summary, unchanged};
 use self::network::NetworkRollout;
+pub use self::preparation::Consent;
+use self::preparation::Preparation;
 use self::protection::{Protection, cluster_key, with_given_key};
 use self::refusal::{copy_next_key, refused, upgrade_first};
 use self::restore::Restore;
@@ -38,15 +47,13 @@ use super::binaries::{Binaries, Binary};
 use super::connected::Fleet;
 use super::formed::until_formed;
 use super::machines::MachineOptions;
+use super::remembered;
 use super::scheduled::setup;
 use crate::Machine;
+use crate::model::addresses::{AddressChoice, InvalidChoice};
 use crate::model::formation::{
-    Expected, Facts, Part, Plan, RequestedSettings, is_newer, keeps_program, plan, token_warning,
+    self, Expected, Facts, Part, Plan, RequestedSettings, keeps_program, token_warning,
 };
-use crate::up::InstallReport;
-
-/// The summary for a machine that already has its binary and units.
-pub(super) const UNCHANGED: &str = "nothing to change";
 
 /// Options of `fleet up`. The command's help describes the flags with the same names.
 pub struct Options {
@@ -56,8 +63,9 @@ pub struct Options {
     pub proxy: bool,
     /// Whether `--apps` has turned on the proxy, secure mode, the scheduler and the network.
     pub apps: bool,
-    /// The name under which the machines are remembered.
-    pub cluster: Option<String>,
+    pub advertise: Vec<AddressChoice>,
+    pub install_packages: Consent,
+    pub open_ports: Consent,
     pub encrypt: bool,
     pub no_encrypt: bool,
     /// The key from `--key-file`.
@@ -76,18 +84,18 @@ pub struct Options {
 
 pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Console) -> anyhow::Result<u8> {
     let wait = options.wait;
-    let machines = &machines.for_up(options.cluster.as_deref());
     let binaries = Binaries::read(&options.binary)?;
     let restore = Restore::prepare(machines, &mut options, output)?;
-    let targets = machines.or_hosts("up", &options.hosts)?;
-    let mut fleet = Fleet::reach_these(&targets, machines, output)?;
+    let mut fleet = reach(machines, &options, output)?;
     let all: Vec<usize> = (0..fleet.machines.len()).collect();
-    let (facts, rings) = read_state(&mut fleet, &all, output)?;
+    let (mut facts, rings) = read_state(&mut fleet, &all, output)?;
+    AddressChoice::apply(&options.advertise, &mut facts).map_err(invalid_choice)?;
     restore.iter().try_for_each(|restore| restore.check(&fleet, &facts))?;
     check_acme(&options, &facts)?;
     let has_scheduler = options.scheduler || (fleet.has_scheduler() && !machines.no_scheduler);
     let signers = has_scheduler.then(|| setup::first_signers(&fleet, machines)).transpose()?;
-    let plan = match plan(&facts, &options.settings) {
+    let targets = fleet.targets();
+    let plan = match formation::plan(&facts, &options.settings) {
         Ok(plan) => plan,
         Err(refusal) => {
             copy_next_key(&mut fleet, &refusal, &facts, &rings, output)?;
@@ -96,9 +104,8 @@ pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Con
         }
     };
     let inherited = inherit(&mut fleet, &plan, &facts, options.proxy, output)?;
-    let wants_proxy =
-        |number: usize| options.proxy || (inherited.proxy && plan.parts[number].becomes.is_some());
-    note_omissions(&plan, &facts, wants_proxy, output);
+    let is_new: Vec<bool> = plan.parts.iter().map(|part| part.becomes.is_some()).collect();
+    let wants_proxy = |number: usize| options.proxy || (inherited.proxy && is_new[number]);
     let keeps_own = |(number, machine): (usize, &Machine)| {
         let is_named = binaries.of(machine).is_some_and(|binary| binary.named.is_some());
         keeps_program(&plan, number, &facts[number], is_named, VERSION)
@@ -128,8 +135,25 @@ pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Con
     let command = machines.command_for(&options.hosts, &["secure"]);
     let protection = Protection::choose(&plan, &facts, options.secure, key, command)?;
     protection.check(receivers().all(supports_secure), options.no_encrypt)?;
-    let upload = |number: usize| uploads[number].filter(|_| !keeps[number]);
-    let network = NetworkRollout::prepare(&mut fleet, options.network, &plan, upload, output)?;
+    let to_upload: Vec<_> = all.iter().map(|number| uploads[*number].filter(|_| !keeps[*number])).collect();
+    let network = NetworkRollout::prepare(&mut fleet, options.network, &plan, |at| to_upload[at], output)?;
+    let proxies: Vec<bool> = all.iter().map(|at| wants_proxy(*at) || facts[*at].has_proxy()).collect();
+    let runs_applications = options.apps || inherited.only_routes;
+    let preparation = Preparation {
+        options: &options,
+        plan: &plan,
+        network: &network,
+        uploads: &to_upload,
+        proxies: &proxies,
+        runs_applications,
+    };
+    let firewalls = preparation.run(&mut fleet, &mut facts, output)?;
+    // Only the addresses can differ from the first plan.
+    let plan =
+        formation::plan(&facts, &options.settings).map_err(|refusal| refused(refusal, machines, &targets))?;
+    for note in plan.settings.notes.iter().cloned().chain(facts.iter().flat_map(Facts::left_out)) {
+        output.note(&note);
+    }
     let units_for = |(number, facts): (usize, &Facts)| {
         let features = (wants_proxy(number), &inherited.client[..], &protection);
         units(&plan, number, facts, reads_file(number), features, output)
@@ -149,7 +173,7 @@ pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Con
             federation.prepare(number, machine)?;
             // An existing proxy keeps its mode, because clients may depend on the routes by name.
             let is_new_proxy = wants_proxy(number) && !facts[number].has_proxy();
-            if is_new_proxy && (options.apps || inherited.only_routes) {
+            if is_new_proxy && runs_applications {
                 machine.restrict_proxy(keeps[number])?;
             }
             machine.set_up(binaries.content_for(machine), keeps[number], &units[number], &facts[number])
@@ -160,6 +184,9 @@ pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Con
     if done.is_empty() {
         return Ok(EXIT_FAILED);
     }
+    if restore.is_none() && !is_new.contains(&false) {
+        remembered::remember_unfinished(&fleet, machines, output);
+    }
     let kept = done.iter().filter(|(_, done)| done.keeps);
     note_kept(kept.map(|(number, _)| (&fleet.machines[*number], &facts[*number])), output);
     let expected = expected(&plan, &facts);
@@ -169,26 +196,19 @@ pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Con
     }
     federation.roll_out(&mut fleet, &expected, wait, output)?;
     let unchanged = unchanged(&done, &federation, &network);
-    let proxies = all.iter().map(|at| wants_proxy(*at) || facts[*at].has_proxy()).collect();
-    let completion =
-        Completion { facts, protection, federation, network, signers, restore, unchanged, proxies };
+    let completion = Completion {
+        facts,
+        protection,
+        federation,
+        network,
+        signers,
+        restore,
+        unchanged,
+        proxies,
+        firewalls,
+        runs_applications,
+    };
     completion.run(&mut fleet, machines, &options, output)
-}
-
-/// Lets each new proxy wait while Compose has its ports.
-fn defer_proxies(
-    fleet: &mut Fleet,
-    facts: &[Facts],
-    wants_proxy: impl Fn(usize) -> bool,
-    output: &mut dyn Console,
-) {
-    let numbers: Vec<usize> = (0..facts.len()).filter(|at| wants_proxy(*at) && facts[*at].docker).collect();
-    fleet.on(
-        &numbers,
-        |number, machine| machine.defer_proxy(!facts[number].has_proxy()),
-        Clone::clone,
-        output,
-    );
 }
 
 /// Refuses ACME settings that could have no effect.
@@ -223,17 +243,6 @@ fn first_upgraded<'a>(
     Ok(None)
 }
 
-/// The machines on which the installation, the federation and the container network have changed nothing.
-fn unchanged(
-    done: &[(usize, InstallReport)],
-    federation: &Federation,
-    network: &NetworkRollout,
-) -> Vec<usize> {
-    let same =
-        done.iter().filter(|(_, report)| summary(report) == UNCHANGED && !federation.restarts_agents());
-    same.map(|(number, _)| *number).filter(|number| !network.changes(*number)).collect()
-}
-
 fn unsupported_settings_file(name: &str) -> anyhow::Error {
     fault(
         format!("nothing was changed: this binary does not support the settings file {FILE} on {name}"),
@@ -241,83 +250,48 @@ fn unsupported_settings_file(name: &str) -> anyhow::Error {
     )
 }
 
-fn note_omissions(
-    plan: &Plan,
-    facts: &[Facts],
-    wants_proxy: impl Fn(usize) -> bool,
-    output: &mut dyn Console,
-) {
-    for note in plan.settings.notes.iter().cloned().chain(facts.iter().flat_map(Facts::left_out)) {
-        output.note(&note);
+/// Connects to the selected machines. Blank hosts are added to the cluster that a flag or the environment has named, so its
+/// members are included.
+fn reach(machines: &MachineOptions, options: &Options, output: &mut dyn Console) -> anyhow::Result<Fleet> {
+    let mut fleet = Fleet::reach_hosts("up", &options.hosts, machines, output)?;
+    let are_blank = fleet.failed.is_empty() && !fleet.machines.iter().any(Machine::has_agent);
+    if let Some(cluster) = machines.named_cluster().filter(|_| are_blank && options.restore.is_none()) {
+        let mut others = machines.remembered_targets()?;
+        others.targets.retain(|other| {
+            !fleet.machines.iter().any(|machine| remembered::is_same_host(&machine.target, other))
+        });
+        if !others.targets.is_empty() {
+            let mut members = Fleet::reach_available(&others, machines, output)?;
+            if members.machines.is_empty() {
+                return Err(fault(
+                    format!("nothing was changed: no member of the cluster `{cluster}` is reachable"),
+                    format!(
+                        "if that cluster is lost, rebuild it with --restore, or run `corediscover cluster forget {}` \
+                         and start a new one",
+                        quote(cluster)
+                    ),
+                ));
+            }
+            members.machines.append(&mut fleet.machines);
+            fleet = members;
+        }
     }
-    for (_, facts) in
-        facts.iter().enumerate().filter(|(number, facts)| wants_proxy(*number) && !facts.can_proxy())
-    {
-        output.note(&format!(
-            "{}: skipping the proxy because neither HAProxy nor Docker is installed; install haproxy and run this again with --proxy",
-            facts.name
-        ));
-    }
+    // The members' units do not change, so a member that is down misses nothing but an upgrade.
+    fleet.excuse_down();
+    Ok(fleet)
 }
 
-/// Restarts one agent at a time, each after the previous one is back, so that the cluster keeps its quorum.
-fn restart_each(
-    fleet: &mut Fleet,
-    done: &[(usize, InstallReport)],
-    expected: &[Expected<'_>],
-    wait: Duration,
-    output: &mut dyn Console,
-) -> anyhow::Result<()> {
-    let old: Vec<usize> =
-        done.iter().filter(|(_, done)| done.to_restart).map(|(number, _)| *number).collect();
-    for (at, number) in old.iter().enumerate() {
-        let restart = |_, machine: &Machine| machine.restart(wait);
-        // Stop at the first agent that does not come back with the new binary: the others keep the cluster running.
-        let (works, others) = if until_formed(fleet, expected, wait, output) {
-            (
-                !fleet.on(&[*number], restart, |()| Some("restarted".to_owned()), output).is_empty(),
-                &old[at + 1..],
+fn invalid_choice(error: InvalidChoice) -> anyhow::Error {
+    let advice = match &error {
+        InvalidChoice::Member { name, .. } => {
+            format!(
+                "remove it with `corediscover fleet down {}`, and add it again with the new address",
+                quote(name)
             )
-        } else {
-            (false, &old[at..])
-        };
-        if !works {
-            let names: Vec<&str> =
-                others.iter().map(|number| fleet.machines[*number].target.name.as_str()).collect();
-            let left = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-            return Err(fault(
-                format!("the remaining restarts were cancelled; still running the old binary: {left}"),
-                "fix the errors above and run the command again: it resumes where it stopped. To roll back, pass \
-                 the old binary with --binary",
-            ));
         }
-    }
-    Ok(())
-}
-
-/// Reports the members that kept their binary, and how to upgrade those that are not newer.
-fn note_kept<'a>(members: impl Iterator<Item = (&'a Machine, &'a Facts)>, output: &mut dyn Console) {
-    let mut flags = BTreeSet::new();
-    for (machine, facts) in members {
-        let architecture = machine.survey.architecture.as_str();
-        if let Some(version) = facts.version.as_deref().filter(|version| is_newer(version, VERSION)) {
-            output.note(&format!(
-                "{}: keeps corediscover {version}, which is newer than {VERSION}",
-                facts.name
-            ));
-        } else if architecture == std::env::consts::ARCH {
-            flags.insert(format!("--binary {}", own_path()));
-        } else {
-            flags.insert(format!("--binary FILE_FOR_{architecture}"));
-        }
-    }
-    if !flags.is_empty() {
-        let flags: Vec<String> = flags.into_iter().collect();
-        output.note(&format!(
-            "existing members keep their binary. To upgrade them to corediscover {VERSION} one at a time, add `{}`",
-            flags.join(" ")
-        ));
-    }
+        _ => "correct --advertise, and run the command again".to_owned(),
+    };
+    fault(format!("nothing was changed: {error}"), advice)
 }
 
 /// Reads the state and the keyring of every machine.
@@ -375,23 +349,4 @@ fn expected<'a>(plan: &Plan, facts: &'a [Facts]) -> Vec<Expected<'a>> {
         .zip(&plan.parts)
         .map(|(facts, part)| (facts.hostname.as_str(), address((facts, part))))
         .collect()
-}
-
-fn summary(done: &InstallReport) -> String {
-    let units = match done.units {
-        0 => None,
-        1 => Some("1 unit".to_owned()),
-        count => Some(format!("{count} units")),
-    };
-    let stays = done.is_member || units.is_none();
-    let parts: Vec<String> = done.binary.then(|| "the binary".to_owned()).into_iter().chain(units).collect();
-    let brought = (!parts.is_empty()).then(|| format!("installed {}", parts.join(" and ")));
-    let started = (done.started && stays)
-        .then(|| "started its agent, which was down; its units and data were kept".to_owned());
-    let revived = (!done.revived.is_empty())
-        .then(|| format!("started {}, which had stopped", done.revived.join(" and ")));
-    let starting =
-        (!done.starting.is_empty()).then(|| format!("waiting for {} to start", done.starting.join(" and ")));
-    let summary: Vec<String> = brought.into_iter().chain(started).chain(revived).chain(starting).collect();
-    if summary.is_empty() { UNCHANGED.to_owned() } else { summary.join("; ") }
 }

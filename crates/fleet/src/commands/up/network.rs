@@ -75,6 +75,17 @@ impl NetworkRollout {
         Ok(rollout)
     }
 
+    /// Whether the machine is about to join the network, or to get its unit again.
+    pub(super) fn installs(&self, number: usize) -> bool {
+        matches!(self.plan.steps.get(number), Some(Step::Install(_)))
+    }
+
+    /// The UDP port of the tunnels, if any machine has them.
+    pub(super) fn port(&self) -> Option<u16> {
+        let is_used = self.plan.steps.iter().any(|step| matches!(step, Step::Keep | Step::Install(_)));
+        is_used.then_some(self.plan.settings.port)
+    }
+
     /// Whether the machine joins or leaves the network, or gets other settings.
     pub(super) fn changes(&self, number: usize) -> bool {
         match self.plan.steps.get(number) {

@@ -63,23 +63,16 @@ impl NetworkFacts {
     }
 }
 
+/// The obstacles that no package removes.
 fn missing_prerequisites(report: &Report<'_>) -> Vec<String> {
     let mut missing = Vec::new();
     if report.has("podman") {
         missing.push("Podman is not supported; install Docker instead".to_owned());
-    } else if !report.has("docker") {
-        missing.push("Docker is missing; install and start it".to_owned());
     }
-    for package in ["iproute2", "iptables"].into_iter().filter(|package| !report.has(package)) {
-        missing.push(format!("{package} is missing; install that package"));
-    }
-    if !report.has("module") {
-        if !report.has("wireguard-go") {
-            missing.push("the kernel has no WireGuard; install the package wireguard-go".to_owned());
-        }
-        if !report.has("tun") {
-            missing.push("wireguard-go needs /dev/net/tun, which is missing; run `modprobe tun`".to_owned());
-        }
+    if !report.has("module") && !report.has("tun") {
+        missing.push(
+            "the kernel has no WireGuard, and wireguard-go needs /dev/net/tun, which is missing; run `modprobe tun`".to_owned(),
+        );
     }
     missing
 }

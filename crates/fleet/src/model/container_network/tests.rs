@@ -5,7 +5,7 @@ use corediscover_provision::model::spec_file;
 use super::{NetworkFacts, NetworkOptions, Settings, Step, plan};
 use crate::model::probe::output_of;
 
-const READY: &str = "supported docker iproute2 iptables module";
+const READY: &str = "supported iproute2 iptables module";
 
 fn machine(flags: &str, routes: &str) -> NetworkFacts {
     let fields: Vec<_> = flags.split(' ').map(|flag| (flag, "")).chain([("routes", routes)]).collect();
@@ -49,11 +49,8 @@ fn settings_of_a_running_network_cannot_change() {
 #[test]
 fn missing_prerequisites_are_named() {
     for (present, instead, reason) in [
-        ("docker", "docker podman", "Podman"),
-        ("docker", "none", "Docker is missing"),
-        ("iptables", "none", "iptables is missing"),
-        ("module", "tun", "the kernel has no WireGuard"),
-        ("module", "wireguard-go", "wireguard-go needs /dev/net/tun"),
+        ("module", "module podman", "Podman"),
+        ("module", "none", "the kernel has no WireGuard, and wireguard-go needs /dev/net/tun"),
         ("supported", "none", "the binary has no"),
     ] {
         let machines = [machine(&READY.replace(present, instead), "")];

@@ -96,7 +96,7 @@ pub fn plan(facts: &[Facts], asked: &RequestedSettings) -> Result<Plan, Refusal>
     let addresses = addresses(facts)?;
     if let Some((one, other)) = twice(&addresses) {
         let (one, other) = (facts[one].name.clone(), facts[other].name.clone());
-        let how = "set it in the --machines file, as in `host-1 advertise=10.0.0.1`";
+        let how = "set it with a flag such as `--advertise host-1=10.0.0.1`";
         return Err(Refusal::Alike { one, other, what: "address", how });
     }
     know_each_other(facts, &addresses)?;

@@ -45,8 +45,8 @@ pub enum Refusal {
     },
     /// No address is known where all other machines can reach it.
     #[error(
-        "the address where the other machines can reach {0} is not known: set it in the --machines file, \
-         as in `{0} advertise=10.0.0.1`"
+        "the address where the other machines can reach {0} is not known: set it with a flag such as \
+         `--advertise {0}=10.0.0.1`"
     )]
     Address(String),
     /// The machine's agent unit was not written by `fleet up`.

@@ -1,0 +1,140 @@
+//! Chooses the cluster for every command that works from a workstation.
+//!
+//! Flags come first, then the environment, and then the remembered cluster. If two of them lead to different clusters,
+//! [`ExpectedCluster`] refuses the command.
+
+use corediscover_base::shell::quote;
+use corediscover_host::console::Usage;
+use corediscover_host::hint::fault;
+use corediscover_ssh::model::machines::Target;
+
+use super::expected::{ExpectedCluster, Origin};
+use super::machines::{ListSource, MachineOptions};
+use super::remembered::{CLUSTER_VARIABLE, Clusters, Entry};
+
+/// What a command needs from the selection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// `fleet up`, which may form a new cluster.
+    Form,
+    /// `fleet up --restore`, whose machines are not those of the remembered cluster.
+    Restore,
+    /// The command can also use the agent of this machine, or that of `--endpoint`.
+    Units,
+    /// The command works over SSH.
+    Machines,
+    /// Like [`Purpose::Machines`], but only a cluster with the scheduler can be meant. The caller compares the cluster's id.
+    Applications,
+}
+
+/// The remembered cluster that a command uses.
+#[derive(Debug, Clone)]
+pub struct Remembered {
+    pub name: String,
+    /// Whether a flag or the environment has its name.
+    pub(super) is_named: bool,
+    pub(super) entry: Entry,
+}
+
+impl Remembered {
+    /// The scheduler's cluster id, if the cluster has one.
+    pub fn id(&self) -> Option<&str> {
+        Some(self.entry.id.as_str()).filter(|id| !id.is_empty())
+    }
+}
+
+/// Completes the options with the machines and the login of a remembered cluster. `hosts` are the machines that the command
+/// names as arguments.
+pub fn select(
+    mut options: MachineOptions,
+    purpose: Purpose,
+    hosts: &[String],
+) -> anyhow::Result<MachineOptions> {
+    let forms = matches!(purpose, Purpose::Form | Purpose::Restore);
+    if let Some(name) = &options.cluster {
+        options.expected_cluster = Some(ExpectedCluster::new(name, Origin::Flag));
+        // For `fleet up`, the variable has the machines that are to get this name.
+        options.machines.take_if(|_| options.source == ListSource::Environment && !forms);
+    }
+    let name = options.expected_cluster.as_ref().map(|expected| expected.name.clone());
+    let uses_agent = purpose == Purpose::Units && options.cluster.is_none() && options.uses_agent();
+    if uses_agent || (name.is_none() && options.has_list()) {
+        return Ok(options);
+    }
+    let clusters = Clusters::read()?;
+    let is_known = name.as_ref().is_some_and(|name| clusters.get(name).is_some());
+    if forms {
+        // Only the flag may rename a cluster, or give a known name to a restored one.
+        let is_free = options.cluster.is_some() && (!is_known || purpose == Purpose::Restore);
+        options.expected_cluster = options.expected_cluster.filter(|_| !is_free).map(ExpectedCluster::or_new);
+    }
+    let has_machines = options.has_list() || !hosts.is_empty();
+    let chosen = match &name {
+        Some(name) if is_known => Some(name.as_str()),
+        // The check of the machines reports a misspelt variable.
+        Some(_) if has_machines && (forms || options.cluster.is_none()) => owner(&clusters, hosts),
+        Some(name) => return Err(unknown(&clusters, name)),
+        None if has_machines => owner(&clusters, hosts),
+        None => only(&clusters, purpose)?,
+    };
+    let Some((name, entry)) = chosen.and_then(|name| Some((name, clusters.get(name)?))) else {
+        return Ok(options);
+    };
+    // The hosts of another cluster need that cluster's login, if the command accepts them at all.
+    let login = owner(&clusters, hosts).and_then(|name| clusters.get(name)).unwrap_or(entry).clone();
+    if !options.has_list() {
+        (options.machines, options.source) = (Some(entry.list()), ListSource::Remembered);
+        if purpose == Purpose::Applications {
+            options.expected_cluster = None;
+        } else if hosts.is_empty() && !forms {
+            options.expected_cluster.get_or_insert_with(|| ExpectedCluster::new(name, Origin::Default));
+        }
+    }
+    Ok(MachineOptions {
+        remembered: Some(Remembered { name: name.to_owned(), is_named: is_known, entry: entry.clone() }),
+        user: options.user.or(login.user),
+        identity: if options.identity.is_empty() { login.identity } else { options.identity },
+        known_hosts: options.known_hosts.or(login.known_hosts),
+        signing_key: options.signing_key.or(login.signing_key),
+        tunnel: options.tunnel.or(login.tunnel),
+        ..options
+    })
+}
+
+/// The cluster that has one of these hosts. Different clusters often have the same node names, so those count only if there is one.
+fn owner<'a>(clusters: &'a Clusters, hosts: &[String]) -> Option<&'a str> {
+    let targets: Vec<Target> =
+        hosts.iter().flat_map(|list| list.split(',')).flat_map(Target::parse).collect();
+    clusters.name_of(|entry| targets.iter().any(|target| entry.has_host(target))).or_else(|| {
+        let has_node = |entry: &Entry| hosts.iter().any(|host| entry.target_of_node(host).is_some());
+        clusters.name_of(has_node).filter(|_| clusters.clusters.len() == 1)
+    })
+}
+
+/// The cluster for a command that names none.
+fn only(clusters: &Clusters, purpose: Purpose) -> anyhow::Result<Option<&str>> {
+    let can_be_meant = |entry: &Entry| purpose != Purpose::Applications || !entry.id.is_empty();
+    let mut names: Vec<&str> = clusters.clusters.keys().map(String::as_str).collect();
+    if clusters.clusters.values().any(can_be_meant) {
+        names.retain(|name| clusters.get(name).is_some_and(can_be_meant));
+    }
+    if names.len() > 1 {
+        let problem = format!("several clusters are remembered: {}", names.join(", "));
+        let error = fault(problem, format!("select one with --cluster or {CLUSTER_VARIABLE}"));
+        return Err(error.context(Usage("the cluster is ambiguous")));
+    }
+    Ok(names.pop())
+}
+
+pub(super) fn unknown(clusters: &Clusters, name: &str) -> anyhow::Error {
+    let names: Vec<&str> = clusters.clusters.keys().map(String::as_str).collect();
+    let known =
+        if names.is_empty() { String::new() } else { format!("use one of {}, or ", names.join(", ")) };
+    fault(
+        format!("no cluster is remembered as `{name}`"),
+        format!(
+            "{known}run `corediscover cluster add --cluster {} HOST` with one of its machines",
+            quote(name)
+        ),
+    )
+}

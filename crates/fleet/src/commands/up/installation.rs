@@ -1,0 +1,129 @@
+//! The steps of `fleet up` around the installation of the binary and the units, and their reports.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use corediscover_base::version::VERSION;
+use corediscover_host::console::Console;
+use corediscover_host::hint::fault;
+use corediscover_host::program::own_path;
+
+use super::federation::Federation;
+use super::network::NetworkRollout;
+use crate::Machine;
+use crate::commands::connected::Fleet;
+use crate::commands::formed::until_formed;
+use crate::model::formation::{Expected, Facts, is_newer};
+use crate::up::InstallReport;
+
+/// The summary for a machine that already has its binary and units.
+pub(in crate::commands) const UNCHANGED: &str = "nothing to change";
+
+/// Lets each new proxy wait while Compose has its ports.
+pub(super) fn defer_proxies(
+    fleet: &mut Fleet,
+    facts: &[Facts],
+    wants_proxy: impl Fn(usize) -> bool,
+    output: &mut dyn Console,
+) {
+    let numbers: Vec<usize> = (0..facts.len()).filter(|at| wants_proxy(*at) && facts[*at].docker).collect();
+    fleet.on(
+        &numbers,
+        |number, machine| machine.defer_proxy(!facts[number].has_proxy()),
+        Clone::clone,
+        output,
+    );
+}
+
+/// The machines on which the installation, the federation and the container network have changed nothing.
+pub(super) fn unchanged(
+    done: &[(usize, InstallReport)],
+    federation: &Federation,
+    network: &NetworkRollout,
+) -> Vec<usize> {
+    let same =
+        done.iter().filter(|(_, report)| summary(report) == UNCHANGED && !federation.restarts_agents());
+    same.map(|(number, _)| *number).filter(|number| !network.changes(*number)).collect()
+}
+
+/// Restarts one agent at a time, each after the previous one is back, so that the cluster keeps its quorum.
+pub(super) fn restart_each(
+    fleet: &mut Fleet,
+    done: &[(usize, InstallReport)],
+    expected: &[Expected<'_>],
+    wait: Duration,
+    output: &mut dyn Console,
+) -> anyhow::Result<()> {
+    let old: Vec<usize> =
+        done.iter().filter(|(_, done)| done.to_restart).map(|(number, _)| *number).collect();
+    for (at, number) in old.iter().enumerate() {
+        let restart = |_, machine: &Machine| machine.restart(wait);
+        // Stop at the first agent that does not come back with the new binary: the others keep the cluster running.
+        let (works, others) = if until_formed(fleet, expected, wait, output) {
+            (
+                !fleet.on(&[*number], restart, |()| Some("restarted".to_owned()), output).is_empty(),
+                &old[at + 1..],
+            )
+        } else {
+            (false, &old[at..])
+        };
+        if !works {
+            let names: Vec<&str> =
+                others.iter().map(|number| fleet.machines[*number].target.name.as_str()).collect();
+            let left = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+            return Err(fault(
+                format!("the remaining restarts were cancelled; still running the old binary: {left}"),
+                "fix the errors above and run the command again: it resumes where it stopped. To roll back, pass \
+                 the old binary with --binary",
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Reports the members that kept their binary, and how to upgrade those that are not newer.
+pub(super) fn note_kept<'a>(
+    members: impl Iterator<Item = (&'a Machine, &'a Facts)>,
+    output: &mut dyn Console,
+) {
+    let mut flags = BTreeSet::new();
+    for (machine, facts) in members {
+        let architecture = machine.survey.architecture.as_str();
+        if let Some(version) = facts.version.as_deref().filter(|version| is_newer(version, VERSION)) {
+            output.note(&format!(
+                "{}: keeps corediscover {version}, which is newer than {VERSION}",
+                facts.name
+            ));
+        } else if architecture == std::env::consts::ARCH {
+            flags.insert(format!("--binary {}", own_path()));
+        } else {
+            flags.insert(format!("--binary FILE_FOR_{architecture}"));
+        }
+    }
+    if !flags.is_empty() {
+        let flags: Vec<String> = flags.into_iter().collect();
+        output.note(&format!(
+            "existing members keep their binary. To upgrade them to corediscover {VERSION} one at a time, add `{}`",
+            flags.join(" ")
+        ));
+    }
+}
+
+pub(super) fn summary(done: &InstallReport) -> String {
+    let units = match done.units {
+        0 => None,
+        1 => Some("1 unit".to_owned()),
+        count => Some(format!("{count} units")),
+    };
+    let stays = done.is_member || units.is_none();
+    let parts: Vec<String> = done.binary.then(|| "the binary".to_owned()).into_iter().chain(units).collect();
+    let brought = (!parts.is_empty()).then(|| format!("installed {}", parts.join(" and ")));
+    let started = (done.started && stays)
+        .then(|| "started its agent, which was down; its units and data were kept".to_owned());
+    let revived = (!done.revived.is_empty())
+        .then(|| format!("started {}, which had stopped", done.revived.join(" and ")));
+    let starting =
+        (!done.starting.is_empty()).then(|| format!("waiting for {} to start", done.starting.join(" and ")));
+    let summary: Vec<String> = brought.into_iter().chain(started).chain(revived).chain(starting).collect();
+    if summary.is_empty() { UNCHANGED.to_owned() } else { summary.join("; ") }
+}
