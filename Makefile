@@ -72,7 +72,7 @@ SYSTEM_TESTS := system::
 .PHONY: up build test test-system test-unit test-simulations test-it test-it-quick test-it-system test-cluster test-apps test-upgrade \
   test-slow test-slow-lib test-slow-it test-slow-cluster test-program link-static test-image test-package slow-tools \
   test-matrix test-matrix-it test-matrix-upgrade test-systems test-haproxy release-check last-release old-program test-old-program dependencies \
-  compile-tests compile-unit compile-it node-image needrestart-image stack-images system-images simulate simulate-mutants \
+  compile-tests compile-unit compile-it node-image needrestart-image stack-images blank-images system-images simulate simulate-mutants \
   lint lint-scripts doc docs fmt release image deb dist dist-files regenerate screenshot bench fuzz fuzz-build \
   build-tools quick-tools test-tools postgres test-clients cross-tools bench-tools bench-network-tools fuzz-tools \
   soak soak-simulations soak-storage soak-processes soak-fuzz
@@ -172,7 +172,7 @@ test-it-system: test-tools $(if $(FILTER),$(SLOW_IT_NEEDS)) test-image
 	$(call floods-alone,$(FLOODS) $(call skip-slow,it))
 
 CLUSTER_NEEDS := test-tools node-image test-old-program
-SLOW_CLUSTER_NEEDS := needrestart-image stack-images
+SLOW_CLUSTER_NEEDS := needrestart-image stack-images blank-images
 
 # Tests clusters of machines that run in containers, each with systemd, Docker and etcd. ARGS=--nocapture prints how long each step took.
 # An idle cluster needs CPU time too, so more threads would make the run longer on two cores.
@@ -289,6 +289,12 @@ $(TRAEFIK_INSTALLED):
 	$(call conda,$(TRAEFIK))
 stack-images: test-tools $(TRAEFIK_INSTALLED)
 	$(SUDO) tests/cluster/deployments/stacks/images/build target/stack-images target/traefik/bin/traefik
+
+# Machines that have only systemd, sshd and sudo, and the apt repositories from which `fleet up` completes them.
+blank-images: test-tools
+	$(call need,dnsmasq:dnsmasq-base dpkg-scanpackages:dpkg-dev,--no-install-recommends)
+	$(SUDO) tests/cluster/blank/build corediscover-blank-bookworm bookworm target/blank-repositories
+	$(SUDO) tests/cluster/blank/build corediscover-blank-trixie trixie target/blank-repositories
 
 PODMAN := podman,crun,netavark,aardvark-dns,catatonit,nftables
 system-images: node-image

@@ -1,5 +1,19 @@
 //! The top-level `--help`, which groups the commands by task. clap itself can only print one flat list.
 
+/// The commands that most people need, in the order in which they need them. They fit on the first screen.
+const FIRST: [(&str, &str); 10] = [
+    ("fleet up HOST...", "Turn machines with SSH and systemd into a cluster"),
+    ("cloud-init", "Or print user-data with which machines form one"),
+    ("up", "Or try a cluster on this computer"),
+    ("status", "Show the machines, the services and any problems"),
+    ("ui", "Open the web interface"),
+    ("explain NAME", "Explain why a name does or does not resolve"),
+    ("deploy", "Run a Compose file on the cluster"),
+    ("app ps", "List the application's replicas"),
+    ("app logs", "Print the application's logs"),
+    ("fleet doctor", "Check all machines, and suggest fixes"),
+];
+
 /// The headings and their commands, with the everyday commands first.
 pub(super) const GROUPS: &[(&str, &[&str])] = &[
     (
@@ -7,7 +21,10 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
         &["status", "members", "doctor", "explain", "catalog", "services", "kv", "network", "maint"],
     ),
     ("Run applications", &["deploy", "app", "acme"]),
-    ("Set up a cluster", &["up", "fleet", "migrate", "serve-provision", "address", "resolved", "uninstall"]),
+    (
+        "Set up a cluster",
+        &["up", "fleet", "cluster", "migrate", "serve-provision", "address", "resolved", "uninstall"],
+    ),
     (
         "Generate user-data and units",
         &[
@@ -43,6 +60,11 @@ pub(super) fn grouped(root: clap::Command) -> clap::Command {
     let (header, literal) = (root.get_styles().get_header(), root.get_styles().get_literal());
     let width = root.get_subcommands().map(|command| command.get_name().len()).max().unwrap_or_default();
     let mut lines = vec!["{about-with-newline}\n{usage-heading} {usage}".to_owned()];
+    lines.push(format!("\n{header}Start here:{header:#}"));
+    let first_width = FIRST.iter().map(|(command, _)| command.len()).max().unwrap_or_default();
+    lines.extend(
+        FIRST.map(|(command, about)| format!("  {literal}{command:<first_width$}{literal:#}  {about}")),
+    );
     for (heading, names) in GROUPS {
         lines.push(format!("\n{header}{heading}:{header:#}"));
         for name in *names {
@@ -71,6 +93,17 @@ mod tests {
         commands.sort_unstable();
         listed.sort_unstable();
         assert_eq!(listed, commands);
+    }
+
+    #[test]
+    fn first_screen_has_the_first_commands_and_they_exist() {
+        let help = grouped(CommandLine::command()).term_width(80).render_help().to_string();
+        let screen = help.lines().take(20).collect::<Vec<_>>().join("\n");
+        for (line, _) in FIRST {
+            assert!(screen.contains(&format!("  {line} ")), "{screen}");
+            let words = std::iter::once("corediscover").chain(line.split(' '));
+            assert!(CommandLine::command().try_get_matches_from(words).is_ok(), "{line}");
+        }
     }
 
     /// Needed because clap does not wrap the text of a help template.

@@ -1,6 +1,7 @@
 //! Errors for Consul commands and flags that corediscover does not implement, each with a reason and an alternative.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use corediscover_base::shell::command_line;
 use corediscover_host::hint::fault;
 
 use super::Usage;
@@ -37,6 +38,10 @@ const COMMANDS: &[(&str, &str, &str)] = &[
     ("namespace", PAID, PAID_ADVICE),
     ("partition", PAID, PAID_ADVICE),
 ];
+
+/// Compose's commands that belong to `app`.
+const APP_COMMANDS: &[&str] =
+    &["ps", "logs", "stop", "start", "restart", "scale", "run", "cp", "stats", "rollback", "down", "ls"];
 
 const ONE_TEMPLATE_FLAG: &str = "templated policies are attached only with -templated-policy and -var";
 const TEMPLATE_ADVICE: &str = "`acl token update` replaces the existing ones unless you add -merge-policies, and \
@@ -105,6 +110,11 @@ pub(super) fn reason(error: &clap::Error, args: &[String]) -> Option<anyhow::Err
     let given = args.get(1..)?;
     if let Some(error) = super::entrypoint::missing_shell(given.first()?) {
         return Some(error);
+    }
+    if APP_COMMANDS.contains(&given.first()?.as_str()) {
+        let advice = format!("run `corediscover app {}`", command_line(given));
+        let error = fault(format!("`{}` is a subcommand of `app`", given[0]), advice);
+        return Some(error.context(Usage("the command line is not valid")));
     }
     let (command, reason, advice) = COMMANDS.iter().find(|(command, ..)| is_command(given, command))?;
     Some(fault(format!("`{command}` is not supported: {reason}"), advice))

@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod acls;
+mod blank;
 mod by_ignition;
 mod by_manual;
 mod by_vagrant;

@@ -150,3 +150,40 @@ fn variables_that_agree_and_explicit_flags_select_the_cluster() {
     let line = format!("COREDISCOVER_MACHINES={blank} COREDISCOVER_CLUSTER=new corediscover fleet up");
     workstation.assert_reaches(&blank, &line);
 }
+
+#[test]
+fn every_fleet_command_uses_the_remembered_cluster() {
+    let workstation = Workstation::new();
+    for command in [
+        "up",
+        "status",
+        "doctor",
+        "ssh a true",
+        "ui-token",
+        "secure",
+        "signers list",
+        "destroy web",
+        "backup file",
+    ] {
+        workstation.assert_reaches(&workstation.staging, &format!("corediscover fleet {command}"));
+        let line = format!("FLEETCTL_TUNNEL=$S corediscover fleet {command} --cluster production");
+        workstation.assert_reaches(&workstation.production, &line);
+    }
+}
+
+#[test]
+fn flags_that_name_different_clusters_are_refused() {
+    let workstation = Workstation::new();
+    for command in
+        ["app list --machines $S", "fleet destroy web --machines $S", "fleet up $S", "fleet down $S"]
+    {
+        let errors = workstation.errors(&format!("corediscover {command} --cluster production"));
+        assert!(errors.contains("--cluster names `production`, but"), "{command}\n{errors}");
+    }
+}
+
+#[test]
+fn commands_of_compose_suggest_those_of_app() {
+    let errors = Workstation::new().errors("corediscover logs -f web");
+    assert!(errors.contains("hint: run `corediscover app logs -f web`"), "{errors}");
+}

@@ -33,6 +33,7 @@ mod parallel;
 mod probe_tests;
 mod proof;
 mod queries;
+mod reboots;
 mod scheduler;
 mod secure;
 pub mod settings;

@@ -37,8 +37,8 @@ pub(super) struct Args {
     /// DNS domain to serve [default: that of the existing cluster, or consul].
     #[arg(long, value_name = "DOMAIN")]
     domain: Option<Domain>,
-    /// DNS port of the new machines; use 53 if systemd is older than 246 [default: that of the existing cluster, or
-    /// 8600].
+    /// DNS port of the new machines [default: 53 with SELinux or systemd before 246, else that of the existing cluster,
+    /// or 8600].
     #[arg(long, value_name = "PORT")]
     dns_port: Option<DnsPort>,
     /// Prepare the machines for `corediscover deploy`. This means --secure, --scheduler, --network and a proxy that

@@ -41,7 +41,7 @@ if [ -e "$1/more" ]; then . "$1/more"; fi
 exec /usr/sbin/sshd -D -e -f "$1/sshd_config"
 "#;
 
-/// Mock of systemctl that records calls and unit states. Only agents and the tokens unit are really started.
+/// Mock of systemctl that records calls and unit states. Only agents, proxies and the tokens unit are really started.
 const SYSTEMCTL: &str = r#"#!/bin/sh
 echo "$*" >>/var/lib/systemctl.log
 mkdir -p /var/lib/state
@@ -95,7 +95,7 @@ case $verb in
         echo "Job for $unit failed" >&2
         exit 1
       fi
-      if grep -Eq '^ExecStart=/opt/bin/corediscover (agent|pass-tokens)' "$file"; then
+      if grep -Eq '^ExecStart=/opt/bin/corediscover (agent|pass-tokens|proxy)' "$file"; then
         if [ "$verb" = start ] && [ -e "/var/lib/state/$unit.pid" ]; then continue; fi
         agent_ends "$unit"
         # As for a unit with DynamicUser and StateDirectory.

@@ -41,7 +41,7 @@ use self::preparation::Preparation;
 use self::protection::{Protection, cluster_key, with_given_key};
 use self::refusal::{copy_next_key, refused, upgrade_first};
 use self::restore::Restore;
-use self::units::{inherit, units};
+use self::units::{UnitChoices, inherit, units};
 use super::backup;
 use super::binaries::{Binaries, Binary};
 use super::connected::Fleet;
@@ -155,8 +155,14 @@ pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Con
         output.note(&note);
     }
     let units_for = |(number, facts): (usize, &Facts)| {
-        let features = (wants_proxy(number), &inherited.client[..], &protection);
-        units(&plan, number, facts, reads_file(number), features, output)
+        let choices = UnitChoices {
+            reads_file: reads_file(number),
+            proxy: wants_proxy(number),
+            client: &inherited.client,
+            protection: &protection,
+            has_dns_port: options.settings.dns_port.is_some(),
+        };
+        units(&plan, number, facts, choices, output)
     };
     let units = facts.iter().enumerate().map(units_for).collect::<anyhow::Result<Vec<_>>>()?;
     if !options.no_snapshot
@@ -165,6 +171,8 @@ pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Con
         backup::before_upgrade(member, output)?;
     }
     defer_proxies(&mut fleet, &facts, wants_proxy, output);
+    let added: Vec<usize> = all.iter().copied().filter(|at| runs_applications && is_new[*at]).collect();
+    fleet.on(&added, |at, machine| machine.coordinate_reboots(&facts[at]), Clone::clone, output);
     let may_change_later =
         has_scheduler || federation.restarts_agents() || all.iter().any(|at| network.changes(*at));
     let done = fleet.on(

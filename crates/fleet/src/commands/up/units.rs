@@ -10,11 +10,13 @@ use corediscover_provision::model::binary::BINARY_PATH;
 use corediscover_provision::model::draft::Draft;
 use corediscover_provision::model::etcd::Etcd;
 use corediscover_provision::model::in_force::InForce;
+use corediscover_provision::model::spec::DnsPort;
 use corediscover_provision::model::system::Systemd;
 use corediscover_provision::model::units::{
     AGENT, Manager, Place, REGISTRATOR, UnitFile, has_use, unit_files, unit_files_at,
 };
 use corediscover_provision::model::{Spec, tokens};
+use corediscover_resolver::model::PORTS_SINCE;
 
 use super::protection::Protection;
 use crate::cluster_key::KEY_FILE;
@@ -45,16 +47,29 @@ pub(super) fn inherit(
     Ok(inherited)
 }
 
+/// The choices that determine one machine's units, beyond the plan.
+#[derive(Clone, Copy)]
+pub(super) struct UnitChoices<'a> {
+    /// Whether the machine's binary supports the settings file.
+    pub(super) reads_file: bool,
+    pub(super) proxy: bool,
+    /// The addresses of the agent's API.
+    pub(super) client: &'a [IpAddr],
+    pub(super) protection: &'a Protection,
+    /// Whether the operator has passed `--dns-port`.
+    pub(super) has_dns_port: bool,
+}
+
 /// Returns the units to install on a machine. An existing member keeps its units, and gains those for newly
 /// installed software such as Docker and for newly requested features.
 pub(super) fn units(
     plan: &Plan,
     number: usize,
     facts: &Facts,
-    reads_file: bool,
-    (proxy, client, protection): (bool, &[IpAddr], &Protection),
+    choices: UnitChoices<'_>,
     output: &mut dyn Console,
 ) -> anyhow::Result<Units> {
+    let UnitChoices { reads_file, proxy, client, protection, has_dns_port } = choices;
     let part = &plan.parts[number];
     let spec = Spec {
         fleet: false,
@@ -97,6 +112,10 @@ pub(super) fn units(
         }));
     };
     let Settings { datacenter, domain, dns_port, .. } = plan.settings.clone();
+    // SELinux lets systemd-resolved use TCP only on port 53, and an old one cannot use another port at all.
+    let needs_standard_port =
+        facts.resolved && (facts.selinux || facts.systemd.is_some_and(|version| version < PORTS_SINCE));
+    let dns_port = if needs_standard_port && !has_dns_port { DnsPort::STANDARD } else { dns_port };
     let settings = InForce { domain, dns_port, client: client.to_vec(), secure };
     let is_in_file = reads_file && (client.is_empty() || settings.needs_resolver_for_containers());
     let InForce { domain, dns_port, client, .. } =
