@@ -20,6 +20,9 @@ const FLAGS: [&str; 7] = [CLUSTER, MACHINES, "ssh_user", "identity", "known_host
 /// The commands that use the only remembered cluster by themselves. The others would use the local agent.
 const WORKSTATION_COMMANDS: [&str; 4] = ["fleet", "deploy", "app", "ui"];
 
+/// The subcommands of `fleet` whose arguments are an alternative to `--machines`.
+const HOST_COMMANDS: [&str; 5] = ["up", "doctor", "secure", "apply", "ui-token"];
+
 static COMMANDS: LazyLock<clap::Command> = LazyLock::new(|| {
     let mut root = CommandLine::command();
     root.build();
@@ -33,6 +36,12 @@ struct Flag {
     value: Option<String>,
 }
 
+impl Flag {
+    fn new(name: &str, value: String) -> Self {
+        Self { name: name.to_owned(), value: Some(value) }
+    }
+}
+
 /// How the running command has selected its cluster.
 #[derive(Debug, Default)]
 pub(super) struct Selection {
@@ -43,9 +52,9 @@ pub(super) struct Selection {
 
 impl Selection {
     pub(super) fn of(root: &ArgMatches) -> Self {
-        let mut matches = root;
-        while let Some((_, inner)) = matches.subcommand() {
-            matches = inner;
+        let (mut name, mut matches) = ("", root);
+        while let Some(inner) = matches.subcommand() {
+            (name, matches) = inner;
         }
         let is_given = |id: &str| {
             matches.ids().any(|known| known == id)
@@ -61,10 +70,14 @@ impl Selection {
             flags.extend(values.map(|value| flag(value.to_string_lossy())));
         }
         flags.extend(is_given(VAGRANT).then(|| Flag { name: VAGRANT.to_owned(), value: None }));
+        let mut selection = Self { flags, implied: None };
+        if !selection.has_selection() && HOST_COMMANDS.contains(&name) && is_given("hosts") {
+            let hosts = matches.get_raw("hosts").into_iter().flatten().map(|host| host.to_string_lossy());
+            selection.flags.insert(0, Flag::new(MACHINES, Vec::from_iter(hosts).join(",")));
+        }
         // Other commands have flags with some of these names, which mean something else.
-        let is_remote = flags.iter().any(|flag| flag.name == CLUSTER || flag.name == MACHINES)
-            || root.subcommand_name().is_some_and(|name| WORKSTATION_COMMANDS.contains(&name));
-        Self { flags: if is_remote { flags } else { Vec::new() }, implied: None }
+        let is_remote = root.subcommand_name().is_some_and(|name| WORKSTATION_COMMANDS.contains(&name));
+        if is_remote || selection.has_selection() { selection } else { Self::default() }
     }
 
     /// Records the remembered cluster that the command uses.
@@ -74,7 +87,7 @@ impl Selection {
 
     /// Replaces the flags by a cluster that was remembered just now, together with its login.
     pub(super) fn replace(&mut self, name: &str, is_default: bool) {
-        let flag = (!is_default).then(|| Flag { name: CLUSTER.to_owned(), value: Some(name.to_owned()) });
+        let flag = (!is_default).then(|| Flag::new(CLUSTER, name.to_owned()));
         *self = Self { flags: Vec::from_iter(flag), implied: Some(name.to_owned()) };
     }
 
@@ -102,47 +115,75 @@ impl Selection {
         while let Some(inner) = words.get(depth).and_then(|word| command.find_subcommand(word)) {
             (command, depth) = (inner, depth + 1);
         }
-        let (path, rest) = words.split_at(depth);
-        let accepted =
-            |name: &str| command.get_arguments().find(|argument| argument.get_long() == Some(name));
-        let has = |name: &str| {
-            rest.iter().any(|word| {
-                word.trim_start_matches('-').split('=').next() == Some(name) && word.starts_with('-')
-            })
-        };
-        // A command with its own selection, and one such as `cluster add`, is already complete.
+        let (path, arguments) = words.split_at(depth);
+        let suggested = Suggested { command, arguments };
+        // A command with its own selection, and one such as `cluster add`, is already complete. Some commands have an unrelated
+        // flag `--cluster`, but none of those has `--machines`.
+        let is_complete = [CLUSTER, MACHINES, VAGRANT].into_iter().any(|name| suggested.has(name));
         if path.first().is_none_or(|first| *first == CLUSTER)
-            || [CLUSTER, MACHINES, VAGRANT].into_iter().any(has)
+            || is_complete
+            || suggested.flag(MACHINES).is_none()
         {
             return (0, String::new());
         }
-        let names_hosts = path[0] == "fleet"
-            && command.get_positionals().any(|argument| argument.get_id() == "hosts")
-            && !["down", "drain", "undrain"].contains(&command.get_name())
-            && rest.iter().any(|word| word.starts_with("HOST"));
-        let is_selected = self.flags.iter().any(|flag| flag.name == CLUSTER || flag.name == MACHINES);
-        let implied =
-            self.implied.clone().filter(|_| !is_selected && !WORKSTATION_COMMANDS.contains(&path[0]));
-        let implied = implied.map(|name| Flag { name: CLUSTER.to_owned(), value: Some(name) });
+        let needs_name = !self.has_selection() && !WORKSTATION_COMMANDS.contains(&path[0]);
+        let implied = self.implied.clone().filter(|_| needs_name).map(|name| Flag::new(CLUSTER, name));
         let mut text = String::new();
         for Flag { name, value } in implied.iter().chain(&self.flags) {
-            // Some commands have an unrelated flag `--cluster`, but none of those has `--machines`.
-            if accepted(name).is_some()
-                && accepted(MACHINES).is_some()
-                && !has(name)
-                && !(names_hosts && name == MACHINES)
-            {
+            let is_replaced = suggested.has(name) || (name == MACHINES && suggested.lists_hosts());
+            if suggested.flag(name).is_some() && !is_replaced {
                 text.extend([" --", name]);
                 text.extend(value.iter().map(|value| format!(" {}", quote(value))));
             }
         }
         (path.join(" ").len(), text)
     }
+
+    fn has_selection(&self) -> bool {
+        self.flags.iter().any(|flag| flag.name == CLUSTER || flag.name == MACHINES)
+    }
 }
 
-/// Whether the program's name after `before` begins a command for this computer, and not one that runs with sudo on a machine.
+/// A command in a message.
+struct Suggested<'a> {
+    command: &'a clap::Command,
+    arguments: &'a [&'a str],
+}
+
+impl Suggested<'_> {
+    fn flag(&self, name: &str) -> Option<&clap::Arg> {
+        self.command.get_arguments().find(|argument| argument.get_long() == Some(name))
+    }
+
+    fn has(&self, name: &str) -> bool {
+        self.arguments
+            .iter()
+            .any(|word| word.strip_prefix("--").and_then(|flag| flag.split('=').next()) == Some(name))
+    }
+
+    /// Whether it has arguments that take the place of `--machines`.
+    fn lists_hosts(&self) -> bool {
+        let takes_value = |word: &str| {
+            word.strip_prefix("--")
+                .and_then(|name| self.flag(name))
+                .is_some_and(|flag| flag.get_action().takes_values())
+        };
+        let previous = std::iter::once(&"").chain(self.arguments);
+        HOST_COMMANDS.contains(&self.command.get_name())
+            && self
+                .arguments
+                .iter()
+                .zip(previous)
+                .any(|(word, previous)| !word.starts_with('-') && !takes_value(previous))
+    }
+}
+
+/// Whether the program's name after `before` begins a command for this computer, and not one that runs on a machine.
 fn begins_command(before: &str) -> bool {
     let line = before.rsplit('\n').next().unwrap_or_default();
+    if line.rsplit('`').next().is_some_and(|command| command.contains("fleet ssh ")) {
+        return false;
+    }
     line.trim().is_empty() || ["`", ": ", "&& "].iter().any(|end| line.ends_with(end))
 }
 
@@ -158,7 +199,7 @@ mod tests {
 
     #[test]
     fn suggested_commands_get_the_flags_that_they_accept() {
-        let selection = selection("fleet --user core --machines a,b status");
+        let selection = selection("fleet --user core doctor a b");
         for (hint, expected) in [
             (
                 "see `corediscover app logs web`",
@@ -181,6 +222,7 @@ mod tests {
             "keeps corediscover 0.6, and `corediscover keygen` prints a key",
             "`corediscover fleet --machines a doctor`",
             "`sudo corediscover status`",
+            "corediscover fleet ssh --cluster a b sh -c 'true && corediscover status'",
             "`corediscover cluster add HOST`",
             "`corediscover operator recover`",
         ] {

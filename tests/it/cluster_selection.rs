@@ -166,7 +166,7 @@ fn every_fleet_command_uses_the_remembered_cluster() {
         "backup file",
     ] {
         workstation.assert_reaches(&workstation.staging, &format!("corediscover fleet {command}"));
-        let line = format!("FLEETCTL_TUNNEL=$S corediscover fleet {command} --cluster production");
+        let line = format!("FLEETCTL_TUNNEL=$S corediscover fleet --cluster production {command}");
         workstation.assert_reaches(&workstation.production, &line);
     }
 }

@@ -26,7 +26,9 @@ impl Machine {
         let words = [&[self.program(), "resolved", "status", "--json"], &flags[..]].concat();
         // The command also prints its findings when it fails.
         let output = self.connection.look(&self.words_as_root(&words))?;
-        Ok(serde_json::from_slice(&output.stdout).unwrap_or_default())
+        let failure =
+            |_| ResolverStatus { machine: output.errors().trim().to_owned(), ..ResolverStatus::default() };
+        Ok(serde_json::from_slice(&output.stdout).unwrap_or_else(failure))
     }
 
     /// Repeats the resolver's setup, which fails while a firewall blocks the containers or Docker is missing.

@@ -37,6 +37,15 @@ pub(crate) fn remove_units(units: &[&str], purge: bool, console: &mut dyn Consol
     Ok(())
 }
 
+/// The agent's drop-in and the other files with which `fleet up` makes Flatcar and Fedora CoreOS take the reboot lock.
+const REBOOTS_DROP_IN: &str = "corediscover-reboots.conf";
+const REBOOTS_FILES: [&str; 4] = [
+    "/etc/systemd/system/locksmithd.service.d/corediscover.conf",
+    "/etc/corediscover/agent.d/zincati.hcl",
+    "/etc/corediscover/zincati.toml",
+    "/run/zincati/config.d/50-corediscover.toml",
+];
+
 /// Removes the settings that `fleet` wrote, which would otherwise override the flags of units that are
 /// installed later.
 fn remove_settings(console: &mut dyn Console) -> anyhow::Result<()> {
@@ -46,6 +55,9 @@ fn remove_settings(console: &mut dyn Console) -> anyhow::Result<()> {
     if dirs.iter().any(|dir| dir.join(wan::DROP_IN).exists()) {
         remove(Path::new(wan::NEW_FILE), console)?;
         remove(Path::new(wan::FILE), console)?;
+    }
+    if dirs.iter().any(|dir| dir.join(REBOOTS_DROP_IN).exists()) {
+        REBOOTS_FILES.iter().try_for_each(|file| remove(Path::new(file), console))?;
     }
     // If no drop-in refers to the file, it belongs to the user.
     if dirs.iter().any(|dir| dir.join(DROP_IN).exists()) {
@@ -58,6 +70,7 @@ fn remove_settings(console: &mut dyn Console) -> anyhow::Result<()> {
         remove(&dir.join(wan::DROP_IN), console)?;
         remove(&dir.join(upgrade::DROP_IN), console)?;
         remove(&dir.join(ONLY_ROUTES_DROP_IN), console)?;
+        remove(&dir.join(REBOOTS_DROP_IN), console)?;
         // This fails if the directory still contains the user's files, which are kept.
         drop(std::fs::remove_dir(dir));
     }

@@ -155,7 +155,7 @@ fn roll_out(
                     names(&missing),
                     names(&order[at..])
                 ),
-                "check them with `corediscover status` and `corediscover doctor`, then run this command again",
+                "check them with `corediscover fleet status` and `corediscover fleet doctor`, then run this command again",
             ));
         }
         let (name, rest) = (names(&[number]), names(&order[at + 1..]));

@@ -1,12 +1,13 @@
 //! `fleet doctor`: runs `doctor` on all machines, and merges their reports.
 
+use corediscover_base::shell::command_line;
 use corediscover_host::console::{Console, EXIT_FAILED};
 use serde_json::json;
 
 use super::connected::Fleet;
 use super::machines::MachineOptions;
 use crate::model::coverage::Coverage;
-use crate::model::examination::{duplicates, has_error, text, together};
+use crate::model::examination::{Common, duplicates, has_error, text, together};
 use crate::model::failed_units;
 
 /// Options of `fleet doctor`. The command's help describes the flags with the same names.
@@ -47,7 +48,26 @@ pub fn run(machines: &MachineOptions, options: &Options, output: &mut dyn Consol
         }
     } else {
         let open = if options.full { coverage.open_text() } else { String::new() };
-        output.data(&format!("{open}{}{}{summary}\n", text(&findings), coverage.skipped_text()))?;
+        let findings: Vec<Common> = findings.iter().map(|common| from_here(common, &fleet)).collect();
+        output.report(&format!("{open}{}{}{summary}\n", text(&findings), coverage.skipped_text()))?;
     }
     Ok(if has_error(&findings) { EXIT_FAILED } else { fleet.code() })
+}
+
+/// Turns a fix for root on the machine into one for the workstation. Many findings are about the whole cluster, so it runs on
+/// the first machine only.
+fn from_here(common: &Common, fleet: &Fleet) -> Common {
+    let mut common = common.clone();
+    let fix = common.finding.fix.as_str();
+    let is_remote =
+        !["fleet", "app", "deploy"].iter().any(|name| fix.starts_with(&format!("corediscover {name}")));
+    let machine = fleet.machines.iter().find(|machine| common.machines.first() == Some(&machine.target.name));
+    if let Some(machine) = machine.filter(|_| is_remote) {
+        let ssh = ["corediscover", "fleet", "ssh", &machine.target.name];
+        let sudo = (machine.survey.user != 0).then_some("sudo");
+        let more = if common.machines.len() > 1 { " # then check the other machines again" } else { "" };
+        let words: Vec<&str> = ssh.into_iter().chain(sudo).chain(["sh", "-c", fix]).collect();
+        common.finding.fix = command_line(&words) + more;
+    }
+    common
 }

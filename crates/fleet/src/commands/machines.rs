@@ -317,7 +317,7 @@ fn usual_keys() -> Vec<PathBuf> {
 }
 
 /// Returns the local user name, which is the default login. Returns an empty string if neither the
-/// environment, the user database nor `--user` provides one; each machine must then specify its own user.
+/// environment, the user database nor `--ssh-user` provides one; each machine must then specify its own user.
 fn local_user(given: Option<&str>) -> String {
     let id = rustix::process::getuid();
     let listed = || {

@@ -45,7 +45,7 @@ pub(super) fn status(fleet: &mut Fleet, as_json: bool, output: &mut dyn Console)
         let document = json!({ "cluster": cluster, "services": instances });
         output.data(&format!("{document:#}\n"))?;
     } else if !statuses.is_empty() {
-        output.data(&overview(&cluster, &instances)?)?;
+        output.report(&overview(&cluster, &instances)?)?;
         let known: Vec<String> = fleet.machines.iter().map(|machine| machine.survey.node_name()).collect();
         let others: Vec<&str> = members(&cluster)
             .filter(|member| member["status"] == "alive")

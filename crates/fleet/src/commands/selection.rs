@@ -68,6 +68,10 @@ pub fn select(
         let is_free = options.cluster.is_some() && (!is_known || purpose == Purpose::Restore);
         options.expected_cluster = options.expected_cluster.filter(|_| !is_free).map(ExpectedCluster::or_new);
     }
+    if options.has_list() && !options.vagrant && hosts.is_empty() {
+        // This reports a conflict before the command does any work.
+        options.targets()?;
+    }
     let has_machines = options.has_list() || !hosts.is_empty();
     let chosen = match &name {
         Some(name) if is_known => Some(name.as_str()),

@@ -36,11 +36,8 @@ fn a_new_machine_gets_the_proxy_and_settings_of_an_edited_member_and_commands_sa
         site.run_shell(&format!("{fleet} submit db@.service && rm db@.service && {fleet} start db@1 own"));
     assert!(code == 0 && notes.contains("can reach the services of db@1.service, without"), "{notes}");
 
-    // systemd would create the directory, and the registrator would register the service.
-    site.ssh(
-        0,
-        &["mkdir /run/corediscover-proxy && /opt/bin/corediscover services register -name db -port 5432"],
-    );
+    // The registrator would register the service.
+    site.ssh(0, &["/opt/bin/corediscover services register -name db -port 5432"]);
     eventually(TIMEOUT, "doctor names the public service", || {
         site.fleet(&["doctor"], &[0]).2.contains("port 80 can reach `db`, without").then_some(())
     });

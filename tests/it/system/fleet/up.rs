@@ -118,7 +118,7 @@ fn plain_machines_form_a_cluster_and_another_joins_as_client() {
     let line = "agent \\\n  -server \\\n  -bootstrap-expect 3 \\\n  -join 10.77.0.1 \\\n  -join 10.77.0.2 \\\n  -join 10.77.0.3 \\\n  \
                 -advertise 10.77.0.2 \\\n";
     assert!(unit.contains(line), "{unit}");
-    let hint = stderr.split_once("from here, `").unwrap().1.split('`').next().unwrap();
+    let hint = stderr.split_once("next: `").unwrap().1.split('`').next().unwrap();
     let (code, overview, errors) = site.run_shell(hint);
     assert!(code == 0 && overview.contains("2-host"), "{hint}: {overview}{errors}");
     let log = site.machines[0].read("lib/systemctl.log");
@@ -273,6 +273,7 @@ fn adds_units_for_software_installed_later_and_keeps_existing_ones() {
     let unit = |name: &str| member.read(&format!("system/corediscover-{name}.service"));
     let agent = unit("agent");
     let come = "mkdir -p /var/lib/state; echo active >/var/lib/state/systemd-resolved.service; \
+                ln -s /bin/true /usr/local/bin/getent; \
                 python3 -c 'import socket; socket.socket(socket.AF_UNIX).bind(\"/run/docker.sock\")'";
     site.ssh(1, &["sh", "-c", come]);
     let log = member.read("lib/systemctl.log").len();
@@ -461,7 +462,7 @@ fn warns_until_dockerd_is_restarted_with_the_new_dns_setting() {
         mkdir -p /var/lib/state /etc/docker /run/systemd/resolved.conf.d
         for unit in systemd-resolved docker; do echo active >/var/lib/state/$unit.service; done
         python3 -c 'import socket; socket.socket(socket.AF_UNIX).bind("/run/docker.sock")'
-        for program in resolvectl docker; do ln -s /bin/true /usr/local/bin/$program; done
+        for program in resolvectl docker getent; do ln -s /bin/true /usr/local/bin/$program; done
         printf '#!/bin/sh\n[ "$1" = --version ] && echo systemd 252 || exec /usr/bin/systemctl "$@"\n' >/usr/local/bin/systemctl
         chmod +x /usr/local/bin/systemctl
         ip address add 169.254.53.1/32 dev lo

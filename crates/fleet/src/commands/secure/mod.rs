@@ -47,7 +47,7 @@ pub fn run(machines: &MachineOptions, options: &Options, output: &mut dyn Consol
     if !fleet.failed.is_empty() {
         return Err(fault(
             format!("nothing was changed: {} cannot be used", fleet.failed.join(", ")),
-            "fix the errors above. If a machine is gone for good, run `corediscover force-leave NAME` on a member, \
+            "fix the errors above. If a machine is gone for good, run `corediscover force-leave NAME`, \
              and leave that machine out",
         ));
     }

@@ -81,10 +81,7 @@ impl Completion {
             && proxies.contains(&true)
             && let Some(Err(error)) = fleet.machines.first().map(Machine::enable_proxy_ipv6)
         {
-            output.note(&format!(
-                "warning: {}; run `corediscover kv put {IPV6_KEY} true` on a machine",
-                causes(&error)
-            ));
+            output.note(&format!("warning: {}; run `corediscover kv put {IPV6_KEY} true`", causes(&error)));
         }
         let acme = acme::configure(fleet, &options.acme, wait, output);
         let next_steps = restore.map(|restore| restore.finish(fleet, &signers.unwrap_or_default(), wait));

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use corediscover_host::console::Console;
 use corediscover_host::hint::fault;
+use corediscover_provision::model::units::RESOLVED;
 
 use super::firewall::Firewalls;
 use crate::Machine;
@@ -84,7 +85,11 @@ impl Proof<'_> {
             return Ok(None);
         }
         let mut status = machine.resolver_status(facts)?;
-        if facts.unit.is_some() && !status.docker_told && !status.container_blocked && !facts.podman {
+        if facts.units.contains(&RESOLVED)
+            && !status.docker_told
+            && !status.container_blocked
+            && !facts.podman
+        {
             machine.reapply_resolver()?;
             status = machine.resolver_status(facts)?;
         }

@@ -65,9 +65,7 @@ impl Protection {
     pub(super) fn summary(&self, facts: &[Facts]) -> Option<String> {
         let who = match (self.mode, &self.key) {
             (SecurityMode::On, _) => {
-                return Some(
-                    "secure mode is on: use sudo on the machines, and `corediscover fleet ui-token` for the web UI".to_owned(),
-                );
+                return Some("secure mode is on: on the machines, commands need sudo".to_owned());
             }
             (_, None) => "anyone who can reach these machines",
             _ if facts.iter().any(|facts| facts.denies) => return None,
@@ -113,8 +111,8 @@ pub(super) fn with_given_key(
         (Some(found), Some(given)) if is_new || found == given => Ok(Some(given)),
         (Some(_), Some(_)) => Err(fault(
             "nothing was changed: this cluster already exists, and its key differs from the one in --key-file",
-            "omit --key-file, or change the key without downtime: copy the file to a member, and run `corediscover \
-             keyring -install @FILE` and `corediscover keyring -use @FILE` there as root",
+            "omit --key-file, or change the key without downtime: copy the file to a member, and run `sudo corediscover \
+             keyring -install @FILE` and `sudo corediscover keyring -use @FILE` there",
         )),
         (None, Some(_)) => Err(fault(
             "nothing was changed: --key-file does not apply, because this cluster does not use a key",

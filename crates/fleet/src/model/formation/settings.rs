@@ -59,7 +59,7 @@ impl RequestedSettings {
             let (has, asked) = (has.count().to_string(), asked.count().to_string());
             let how = format!(
                 "Omit the flag. To change the number of servers of a running cluster, run `corediscover operator servers set \
-                 {asked}` on a member"
+                 {asked}`"
             );
             return refuse(member, "--servers", has, asked, how);
         }

@@ -26,12 +26,12 @@ pub enum Refusal {
     Unlisted(String),
     #[error(
         "these members are down, and would come back without tokens: {0}. Start them and add them to the list, or \
-         remove each with `corediscover force-leave NAME` on a member"
+         remove each with `corediscover force-leave NAME`"
     )]
     Failed(String),
     #[error(
         "these members are down and run with -secure, which keeps the cluster secured: {0}. Start them and add them \
-         to the list, or remove each with `corediscover force-leave NAME` on a member"
+         to the list, or remove each with `corediscover force-leave NAME`"
     )]
     FailedSecure(String),
     #[error(
