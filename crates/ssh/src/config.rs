@@ -1,16 +1,21 @@
 //! Finds and reads OpenSSH's client configuration: the user's `~/.ssh/config`, then the system's.
+//!
+//! `ssh -G` is not used, because OpenSSH's client need not be installed, and because its output has neither line numbers
+//! nor quotes around paths. A test compares the results with those of `ssh -G` instead.
 
+use std::net::IpAddr;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 
 use anyhow::Context as _;
 use corediscover_base::text::decode;
-use corediscover_host::bounded;
-use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_host::hint::{WithHint as _, causes, fault};
+use corediscover_host::{bounded, interfaces};
 use glob::MatchOptions;
 
 use crate::model::machines::Target;
-use crate::model::route::{LocalUser, Route};
+use crate::model::route::{LocalMachine, LocalUser, Route};
 use crate::model::ssh_config::{Line, parse};
 
 /// Directory of the system-wide configuration.
@@ -70,7 +75,7 @@ impl Config {
             hostname: &system.nodename().to_string_lossy(),
             variable: &|name| std::env::var(name).ok(),
         };
-        let route = Route::find(target, user, &self.files, &here)
+        let route = Route::find_on(Some(&Workstation), target, user, &self.files, &here)
             .with_context(|| format!("cannot apply the SSH configuration for {}", target.host))
             .hint("change that line; `ssh -G HOST` shows how ssh interprets it")?;
         if route.user.is_empty() {
@@ -80,6 +85,26 @@ impl Config {
             ));
         }
         Ok(route)
+    }
+}
+
+/// The machine on which this process runs.
+struct Workstation;
+
+impl LocalMachine for Workstation {
+    /// As in `ssh`, the command has no timeout, because it may wait for the user to log in somewhere.
+    fn succeeds(&self, command: &str) -> Result<bool, String> {
+        let shell = std::env::var_os("SHELL").filter(|shell| !shell.is_empty());
+        let shell = PathBuf::from(shell.unwrap_or_else(|| "/bin/sh".into()));
+        let status =
+            Command::new(&shell).args(["-c", command]).stdin(Stdio::null()).stdout(Stdio::null()).status();
+        let status = status.map_err(|error| format!("cannot run the shell {}: {error}", shell.display()))?;
+        status.code().map(|code| code == 0).ok_or_else(|| format!("`{command}` was ended by a {status}"))
+    }
+
+    fn addresses(&self) -> Result<Vec<IpAddr>, String> {
+        let addresses = interfaces::addresses().map_err(|error| causes(&error))?;
+        Ok(addresses.into_iter().map(|(_, address)| address).collect())
     }
 }
 
@@ -140,10 +165,72 @@ mod tests {
 
     use super::Config;
     use crate::model::machines::Target;
+    use crate::model::ssh_config::parse;
 
     fn put(path: &Path, text: &str, mode: u32) {
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         write_atomic(path, text.as_bytes(), mode).unwrap();
+    }
+
+    /// A configuration that consists of `text` alone.
+    fn config(text: &str) -> Config {
+        Config { files: vec![parse("config", text)], home: None, user: "me".to_owned(), tunnel: None }
+    }
+
+    #[test]
+    fn match_blocks_select_the_same_host_and_port_as_in_openssh() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for text in [
+            "Host a\nHostName b\nMatch host b\nPort 7",
+            "Host a\nHostName %h.example.com\nMatch host *.example.com\nPort 7",
+            "Host a\nHostName %h.example.com\nMatch host a\nPort 7",
+            "Host a\nHostName %h.example.com\nMatch originalhost a\nPort 7",
+            "Match host b\nPort 7\nHost a\nHostName b",
+            "Match final host b\nPort 7\nHost a\nHostName b",
+            "Host a\nHostName b\nHost b\nPort 7",
+            "Host a\nHostName b\nHost b\nPort 7\nMatch final",
+            "Match canonical\nPort 7",
+            "Match canonical\nPort 7\nMatch final all",
+            "Match final\nHostName b\nPort 7",
+            "Match exec true\nPort 7",
+            "Match exec false\nPort 7",
+            "Match !exec \"exit 3\"\nHostName b",
+            "Match exec \"echo noise; cat\" host a\nPort 7",
+            "Match host b exec \"kill $$\"\nPort 7",
+            "Host a\nHostName %h.b\nUser u\nMatch exec \"test %h,%n,%p,%r,%k,%% = a.b,a,22,u,a.b,%%\"\nPort 7",
+        ] {
+            put(file.path(), text, 0o600);
+            let mut ssh = std::process::Command::new("ssh");
+            let output = ssh.args(["-G", "-F"]).arg(file.path()).arg("a").output().expect("ssh is installed");
+            let theirs = String::from_utf8(output.stdout).unwrap();
+            let ours = config(text).route(&Target::parse("a").unwrap(), None).unwrap();
+            for line in [format!("hostname {}", ours.host), format!("port {}", ours.port)] {
+                assert!(
+                    theirs.lines().any(|other| other == line),
+                    "{text}\nwe have `{line}`, but ssh has:\n{theirs}"
+                );
+            }
+            assert!(ours.unread.is_empty(), "{text}");
+        }
+    }
+
+    #[test]
+    fn local_conditions_apply_or_fail_with_their_line() {
+        for (condition, expected) in [
+            ("localnetwork 192.0.2.0/24,127.0.0.0/8", Ok(7)),
+            ("localnetwork 127.0.0.1", Ok(7)),
+            ("localnetwork 0.0.0.0/32", Ok(22)),
+            ("localnetwork home", Err("config line 1: `home` is not a network")),
+            ("exec \"kill $$\"", Err("config line 1: `kill $$` was ended by a signal")),
+            ("exec \"echo %z\"", Err("config line 1: `%z` is not supported")),
+        ] {
+            let found =
+                config(&format!("Match {condition}\nPort 7")).route(&Target::parse("a").unwrap(), None);
+            match expected {
+                Ok(port) => assert_eq!(found.unwrap().port, port, "{condition}"),
+                Err(problem) => assert!(format!("{:#}", found.unwrap_err()).contains(problem), "{condition}"),
+            }
+        }
     }
 
     #[test]

@@ -1,7 +1,11 @@
 //! Resolves how to connect and log in to a machine, from the user's machine list and OpenSSH's configuration.
 
+use std::net::IpAddr;
+
+use corediscover_base::address::networks::Network;
+
 use super::machines::{SSH_PORT, Target};
-use super::ssh_config::{Line, MatchContext, Options, options, parse};
+use super::ssh_config::{Line, LocalCondition, MatchContext, Options, options_with, parse};
 
 /// Settings that change how `ssh` connects to a machine, but that `fleet` does not support.
 const UNREAD: [&str; 9] = [
@@ -28,6 +32,15 @@ pub struct LocalUser<'a> {
     pub hostname: &'a str,
     /// Looks up an environment variable.
     pub variable: &'a dyn Fn(&str) -> Option<String>,
+}
+
+/// The access to the local machine that `Match exec` and `Match localnetwork` need. An error describes the problem.
+pub(crate) trait LocalMachine {
+    /// Whether a shell command exits with status 0.
+    fn succeeds(&self, command: &str) -> Result<bool, String>;
+
+    /// The addresses of the network interfaces.
+    fn addresses(&self) -> Result<Vec<IpAddr>, String>;
 }
 
 /// How the connection gets to the machine.
@@ -201,6 +214,62 @@ fn is_set(options: &Options<'_>, keyword: &str, values: &[&str]) -> bool {
         .is_some_and(|line| values.iter().any(|value| line.words[0].eq_ignore_ascii_case(value)))
 }
 
+/// The port in the machine's entry, or else in the options.
+fn port(target: &Target, options: &Options<'_>) -> Result<u16, RouteError> {
+    match (target.port, options.get("Port")) {
+        (Some(port), _) => Ok(port),
+        (None, Some(line)) => {
+            let port = line.words[0].parse().ok().filter(|port| *port > 0);
+            port.ok_or_else(|| wrong(line, format!("`{}` is not a port", line.words[0])))
+        }
+        (None, None) => Ok(SSH_PORT),
+    }
+}
+
+/// Evaluates the conditions that depend on the local machine, for one target.
+struct LocalMatcher<'a> {
+    target: &'a Target,
+    user: Option<&'a str>,
+    here: &'a LocalUser<'a>,
+    machine: &'a dyn LocalMachine,
+}
+
+impl LocalMatcher<'_> {
+    /// `options` are those before the line, which determine the values of its tokens.
+    fn holds(
+        &self,
+        condition: LocalCondition<'_>,
+        line: &Line,
+        options: &Options<'_>,
+    ) -> Result<bool, RouteError> {
+        let result = match condition {
+            LocalCondition::Exec(command) => {
+                let (here, named) = (self.here, self.target.host.as_str());
+                let host = &options.host_name(named);
+                let alias = options.word("HostKeyAlias").unwrap_or(host);
+                let user = self.user.or_else(|| options.word("User")).unwrap_or(here.user);
+                let tokens = Tokens { here, named, alias, host, port: port(self.target, options)?, user };
+                self.machine.succeeds(&tokens.replace(command, line)?)
+            }
+            LocalCondition::Network(list) => self.is_in_networks(list),
+        };
+        result.map_err(|problem| wrong(line, problem))
+    }
+
+    fn is_in_networks(&self, list: &str) -> Result<bool, String> {
+        let addresses = self.machine.addresses()?;
+        let mut found = false;
+        for text in list.split(',') {
+            let network = match text.parse() {
+                Ok(address) => Network::of(address, u8::MAX),
+                Err(_) => text.parse::<Network>().map_err(|error| error.to_string())?,
+            };
+            found |= addresses.iter().any(|address| network.contains(*address));
+        }
+        Ok(found)
+    }
+}
+
 impl Route {
     /// Resolves the route to a machine. `files` is OpenSSH's configuration, the user's file first. `user` is
     /// the value of `--user`, which a user in the machine's entry overrides.
@@ -213,19 +282,32 @@ impl Route {
         files: &[Vec<Line>],
         here: &LocalUser<'_>,
     ) -> Result<Self, RouteError> {
+        Self::find_on(None, target, user, files, here)
+    }
+
+    /// Like [`Self::find`]. With a `machine`, it also evaluates the conditions that depend on the local machine.
+    pub(crate) fn find_on(
+        machine: Option<&dyn LocalMachine>,
+        target: &Target,
+        user: Option<&str>,
+        files: &[Vec<Line>],
+        here: &LocalUser<'_>,
+    ) -> Result<Self, RouteError> {
         let own = target.vagrant.as_ref().map(|text| [parse("vagrant ssh-config", text)]);
+        let files = own.as_ref().map_or(files, |own| own.as_slice());
         let user = target.user.as_deref().or(user);
         let context = MatchContext { host: &target.host, user, local_user: here.user };
-        let options = options(own.as_ref().map_or(files, |own| own.as_slice()), &context);
-        let port = match (target.port, options.get("Port")) {
-            (Some(port), _) => port,
-            (None, Some(line)) => {
-                let port = line.words[0].parse().ok().filter(|port| *port > 0);
-                port.ok_or_else(|| wrong(line, format!("`{}` is not a port", line.words[0])))?
-            }
-            (None, None) => SSH_PORT,
-        };
-        let word = |keyword| options.get(keyword).map(|line| line.words[0].clone());
+        let mut failure = None;
+        let options = options_with(files, &context, &mut |condition, line, options| {
+            let matcher =
+                LocalMatcher { target, user, here, machine: machine.filter(|_| failure.is_none())? };
+            matcher.holds(condition, line, options).map_err(|error| failure = Some(error)).ok()
+        });
+        if let Some(error) = failure {
+            return Err(error);
+        }
+        let port = port(target, &options)?;
+        let word = |keyword| options.word(keyword).map(str::to_owned);
         let user = user.map(str::to_owned).or_else(|| word("User")).unwrap_or_else(|| here.user.to_owned());
         let named = target.host.as_str();
         let alias = word("HostKeyAlias");

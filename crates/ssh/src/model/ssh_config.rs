@@ -35,6 +35,18 @@ pub struct MatchContext<'a> {
     pub local_user: &'a str,
 }
 
+/// A condition of `Match` that depends on the local machine.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum LocalCondition<'a> {
+    /// This command succeeds. Its tokens are not expanded yet.
+    Exec(&'a str),
+    /// A local interface has an address in one of these networks, which are separated by commas.
+    Network(&'a str),
+}
+
+/// Evaluates a condition in a line, given the options before that line. `None` means that it cannot.
+pub(super) type Evaluator<'a> = dyn FnMut(LocalCondition<'_>, &Line, &Options<'_>) -> Option<bool> + 'a;
+
 /// The lines that apply to a host. If several set the same option, the first takes precedence.
 #[derive(Debug, Default)]
 pub struct Options<'a> {
@@ -57,6 +69,17 @@ impl<'a> Options<'a> {
     /// All lines that apply and have a value.
     pub fn lines(&self) -> impl Iterator<Item = &'a Line> {
         self.lines.iter().copied().filter(|line| !line.words.is_empty())
+    }
+
+    /// The first argument of the line that [`Self::get`] returns.
+    pub(super) fn word(&self, keyword: &str) -> Option<&'a str> {
+        self.get(keyword).map(|line| line.words[0].as_str())
+    }
+
+    /// The host name after `HostName`, in which `%h` stands for `named`.
+    pub(super) fn host_name(&self, named: &str) -> String {
+        let parts = self.word("HostName").unwrap_or("%h").split("%%");
+        parts.map(|part| part.replace("%h", named)).collect::<Vec<_>>().join("%")
     }
 }
 
@@ -109,9 +132,19 @@ fn words(text: &str) -> Vec<String> {
     words
 }
 
-/// The lines that apply to a host, from the user's file and then the system's.
+/// The lines that apply to a host, from the user's file and then the system's. `Match exec` and `Match localnetwork`
+/// count as unsupported.
 pub fn options<'a>(files: &'a [Vec<Line>], context: &MatchContext) -> Options<'a> {
-    let mut pass = Pass { context, is_last: false, wants_last: false, options: Options::default() };
+    options_with(files, context, &mut |_, _, _| None)
+}
+
+/// Like [`options`], but `evaluate` decides the conditions that depend on the local machine.
+pub(super) fn options_with<'a>(
+    files: &'a [Vec<Line>],
+    context: &MatchContext,
+    evaluate: &mut Evaluator<'_>,
+) -> Options<'a> {
+    let mut pass = Pass { context, evaluate, is_last: false, wants_last: false, options: Options::default() };
     for lines in files {
         pass.read(lines);
     }
@@ -127,6 +160,7 @@ pub fn options<'a>(files: &'a [Vec<Line>], context: &MatchContext) -> Options<'a
 
 struct Pass<'a, 'b> {
     context: &'b MatchContext<'b>,
+    evaluate: &'b mut Evaluator<'b>,
     is_last: bool,
     wants_last: bool,
     options: Options<'a>,
@@ -134,15 +168,18 @@ struct Pass<'a, 'b> {
 
 impl<'a> Pass<'a, '_> {
     fn read(&mut self, lines: &'a [Line]) {
+        let named = self.context.host;
+        // The second pass is for the host name that the first one has found, and cannot change it.
+        let host = if self.is_last { self.options.host_name(named) } else { named.to_owned() };
         let mut applies = true;
         for line in lines {
             if line.sets("Host") {
-                applies = is_listed(line.words.iter().map(String::as_str), self.context.host);
+                applies = is_listed(line.words.iter().map(String::as_str), &host);
             } else if line.sets("Match") {
                 applies = self.matches(line);
             } else if applies && line.sets("Include") {
                 line.included.iter().for_each(|lines| self.read(lines));
-            } else if applies {
+            } else if applies && !(self.is_last && line.sets("HostName")) {
                 self.options.lines.push(line);
             }
         }
@@ -158,37 +195,41 @@ impl<'a> Pass<'a, '_> {
             let (condition, value) =
                 word.split_once('=').map_or((word, None), |(word, value)| (word, Some(value)));
             let found = match condition.to_ascii_lowercase().as_str() {
-                "all" => true,
+                "all" => Some(true),
                 "final" => {
                     self.wants_last = true;
-                    self.is_last
+                    Some(self.is_last)
                 }
-                // Host names are not canonicalized.
-                "canonical" => false,
+                "canonical" => Some(self.is_last),
                 condition => {
                     let value = value.or_else(|| words.next().map(String::as_str)).unwrap_or_default();
-                    let Some(actual) = self.actual(condition) else {
-                        if !self.is_last {
-                            self.options.unread.push(line);
-                        }
-                        return false;
-                    };
-                    is_listed(value.split(','), actual)
+                    // `ssh` does not run a command after a condition that has failed.
+                    if !holds {
+                        continue;
+                    }
+                    self.test(condition, value, line)
                 }
             };
-            holds &= found != is_negated;
+            if found.is_none() && !self.options.unread.contains(&line) {
+                self.options.unread.push(line);
+            }
+            holds &= found == Some(!is_negated);
         }
         holds
     }
 
-    /// The value that a condition is compared with; `None` if the condition is unsupported.
-    fn actual(&self, condition: &str) -> Option<&str> {
-        let set = |keyword| self.options.get(keyword).and_then(|line| line.words.first()).map(String::as_str);
+    /// Evaluates a condition that has a value; `None` if the condition is unsupported.
+    fn test(&mut self, condition: &str, value: &str, line: &Line) -> Option<bool> {
+        let MatchContext { host, user, local_user } = *self.context;
+        let matches = |actual: &str| Some(is_listed(value.split(','), actual));
         match condition {
-            "originalhost" => Some(self.context.host),
-            "host" => Some(set("HostName").filter(|name| !name.contains('%')).unwrap_or(self.context.host)),
-            "user" => Some(self.context.user.or_else(|| set("User")).unwrap_or(self.context.local_user)),
-            "localuser" => Some(self.context.local_user),
+            "originalhost" => matches(host),
+            "host" => matches(&self.options.host_name(host)),
+            "user" => matches(user.or_else(|| self.options.word("User")).unwrap_or(local_user)),
+            "localuser" => matches(local_user),
+            "tagged" => matches(self.options.word("Tag").unwrap_or_default()),
+            "exec" => (self.evaluate)(LocalCondition::Exec(value), line, &self.options),
+            "localnetwork" => (self.evaluate)(LocalCondition::Network(value), line, &self.options),
             _ => None,
         }
     }
@@ -248,6 +289,8 @@ mod tests {
         assert_eq!(options.unread[0].place, "config line 2");
         // `Match host` uses the name that `HostName` sets.
         check("Host a\nHostName b\nMatch host b\nPort 7\n", "a", "Port", Some("7"));
+        check("Host a\nTag prod\nMatch tagged prod\nPort 7\n", "a", "Port", Some("7"));
+        check("Host a\nTag prod\nMatch tagged prod\nPort 7\n", "b", "Port", None);
     }
 
     #[test]

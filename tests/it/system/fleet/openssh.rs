@@ -176,6 +176,21 @@ fn ssh_config_hosts_are_reached_directly_and_through_proxies() {
 }
 
 #[test]
+fn match_blocks_select_the_port_and_the_user() {
+    let user = User::new();
+    let machine = Machine::new("host-1").authorize(&user.key()).start();
+    let address = machine.address.ip().to_string();
+    let alias = address.strip_prefix("127.").unwrap();
+    let config = format!(
+        "Host {alias}\n  HostName 127.%h\nMatch host {address}\n  Port 2222\n\
+         Match exec \"test %h:%p = {address}:2222\"\n  User root\nHost *\n  User nobody\n"
+    );
+    put(&user.home.path().join(".ssh/config"), &config);
+    let (code, stdout, stderr) = user.fleet(&["--accept-new", "--machines", alias, "ssh", alias, "whoami"]);
+    assert_eq!((code, stdout.as_str()), (0, "root\n"), "{stderr}");
+}
+
+#[test]
 fn known_hosts_entry_without_a_port_matches() {
     let user = User::new();
     let machine = Machine::new("host-1").authorize(&user.key()).start();
