@@ -14,6 +14,7 @@ use ssh2::{ErrorCode, Session};
 use super::host_key::KnownFiles;
 use super::keepalive::Keepalive;
 use super::login::log_in;
+use super::login_key::LoginKey;
 use super::offers;
 use super::settings::Settings;
 use super::transport::{JumpHost, LastHop, Transport};
@@ -51,6 +52,7 @@ pub struct Connection {
     may_be_root: OnceLock<bool>,
     /// See [`Settings::token`].
     pub(super) token: Secret,
+    login_key: Option<LoginKey>,
 }
 
 impl Connection {
@@ -66,6 +68,11 @@ impl Connection {
     /// The timeout of a read-only command.
     pub fn query_timeout(&self) -> Duration {
         self.query_timeout
+    }
+
+    /// The key that the machine has accepted; `None` if it requires no authentication.
+    pub fn login_key(&self) -> Option<&LoginKey> {
+        self.login_key.as_ref()
     }
 
     /// Whether the user is root or has sudo without a password. `check` runs at most once for each connection.
@@ -133,7 +140,8 @@ impl Connection {
         if route.host_keys != HostKeys::Unchecked {
             known.check(&session)?;
         }
-        log_in(&session, route, &settings.keys, depth > 0 && !settings.config.is_tunnel(name))?;
+        let login_key =
+            log_in(&session, route, &settings.keys, depth > 0 && !settings.config.is_tunnel(name))?;
         drop(turn);
         let query_timeout = settings.timeout.saturating_mul(QUERY_TIMEOUT_FACTOR);
         let address = transport.address.or_else(|| route.host.parse().ok());
@@ -148,6 +156,7 @@ impl Connection {
             query_timeout,
             may_be_root: OnceLock::new(),
             token,
+            login_key,
         })
     }
 }

@@ -1,19 +1,20 @@
 //! SSH public key authentication, trying the SSH agent's keys first and then key files. Passwords are not
 //! supported.
 
+use std::path::PathBuf;
+
 use anyhow::Context as _;
 use corediscover_base::shell::quote;
 use corediscover_host::hint::{WithHint as _, advise, fault};
-use ssh2::{ErrorCode, Session};
+use ssh2::{Agent, ErrorCode, PublicKey, Session};
 
 use super::identity::{CertificateFile, Identity, Keys, seconds_since_1970};
+use super::login_key::{KeySource, LoginKey};
 use crate::model::certificate::{Certificate, SUFFIX};
 use crate::model::key_file::is_encrypted;
 use crate::model::known_hosts::kind_of;
 use crate::model::route::{AgentSocket, Route};
 
-/// sshd closes the connection after the sixth rejected key (`MaxAuthTries`).
-const TRIES_MAX: usize = 5;
 /// libssh2's error if the server rejects the key (`LIBSSH2_ERROR_AUTHENTICATION_FAILED`).
 const NOT_WANTED: i32 = -18;
 /// libssh2's error if the server accepts the key but rejects its signature or requires a second factor, and
@@ -28,16 +29,23 @@ const BY_KEY: &str = "publickey";
 /// Command that shows sshd's authentication settings.
 const SETTINGS: &str = "`sshd -T -C user=USER | grep -iE 'pubkeyauth|authenticationmethods'`";
 
-/// Logs in. `is_jump` is true if the machine is a jump host.
+/// Logs in, and returns the accepted key unless the machine needs none. `is_jump` is true if the machine is a jump host.
+///
+/// Like `ssh`, this tries keys until the machine closes the connection, because only sshd knows its `MaxAuthTries`.
 ///
 /// # Errors
 /// If no key is accepted; lists the keys that were tried.
-pub(super) fn log_in(session: &Session, route: &Route, keys: &Keys, is_jump: bool) -> anyhow::Result<()> {
+pub(super) fn log_in(
+    session: &Session,
+    route: &Route,
+    keys: &Keys,
+    is_jump: bool,
+) -> anyhow::Result<Option<LoginKey>> {
     let user = route.user.as_str();
     let methods = match session.auth_methods(user) {
         Ok(methods) => methods.to_owned(),
         // The machine requires no authentication.
-        Err(_) if session.authenticated() => return Ok(()),
+        Err(_) if session.authenticated() => return Ok(None),
         Err(error) => {
             return Err(error)
                 .context("the machine does not list its login methods")
@@ -55,16 +63,23 @@ pub(super) fn log_in(session: &Session, route: &Route, keys: &Keys, is_jump: boo
         ));
     }
     let choice = keys.choose(route, is_jump);
-    let mut login =
-        Login { session, route, keys, tried: Vec::new(), unfit: Vec::new(), left: 0, ended: false };
-    if login.with_agent(&choice.identities, choice.only)? {
-        return Ok(());
+    let mut login = Login {
+        session,
+        route,
+        keys,
+        tried: Vec::new(),
+        unfit: Vec::new(),
+        rejected: Vec::new(),
+        ended: false,
+    };
+    if let Some(key) = login.with_agent(&choice.identities, choice.only)? {
+        return Ok(Some(key));
     }
     let mut unusable = None;
     for identity in &choice.identities {
         match login.with_file(identity, choice.named) {
-            Ok(true) => return Ok(()),
-            Ok(false) => {}
+            Ok(Some(key)) => return Ok(Some(key)),
+            Ok(None) => {}
             Err(error) if choice.named || login.ended => return Err(error),
             // A default key that cannot be used; another one may work.
             Err(error) => unusable = unusable.or(Some(error)),
@@ -89,8 +104,8 @@ struct Login<'a> {
     tried: Vec<String>,
     /// Keys that cannot be used, with the reason.
     unfit: Vec<String>,
-    /// Number of keys that were not tried.
-    left: usize,
+    /// The agent's keys and certificates that the machine does not accept. Their files would waste an attempt.
+    rejected: Vec<Vec<u8>>,
     /// Whether trying more keys is pointless: the machine closed the connection, stopped responding or
     /// requires a second factor.
     ended: bool,
@@ -98,20 +113,21 @@ struct Login<'a> {
 
 impl Login<'_> {
     /// Tries the SSH agent's keys; with `only`, just those that belong to these files.
-    fn with_agent(&mut self, files: &[Identity], only: bool) -> anyhow::Result<bool> {
+    fn with_agent(&mut self, files: &[Identity], only: bool) -> anyhow::Result<Option<LoginKey>> {
         let mut agent =
             self.session.agent().context("the SSH library cannot initialise its SSH agent client")?;
-        match &self.route.agent {
-            AgentSocket::Usual if self.keys.has_agent => {}
-            AgentSocket::Usual | AgentSocket::Absent => return Ok(false),
+        let socket = match &self.route.agent {
+            AgentSocket::Usual if self.keys.has_agent => None,
+            AgentSocket::Usual | AgentSocket::Absent => return Ok(None),
             AgentSocket::Path(path) => {
                 agent.set_identity_path(path.as_ref()).context("the path of the SSH agent is invalid")?;
+                Some(PathBuf::from(path))
             }
-        }
+        };
         // The environment may still name an SSH agent that has exited. In that case, continue with the key
         // files.
         if agent.connect().is_err() || agent.list_identities().is_err() {
-            return Ok(false);
+            return Ok(None);
         }
         let mut identities = agent.identities().context("the SSH agent does not list its keys")?;
         let is_in_files = |blob: &[u8]| files.iter().any(|file| file.has(blob));
@@ -127,13 +143,15 @@ impl Login<'_> {
                 self.unfit.push(format!("{name}: RSA certificates work only with the key's file"));
                 continue;
             }
-            if self.is_enough() {
-                continue;
-            }
             name += &self.doubt(identity.blob());
-            match agent.userauth(&self.route.user, &identity) {
-                Ok(()) => return Ok(true),
-                Err(error) if self.was_refused(&error, name)? => {}
+            match self.offer(&agent, &identity) {
+                Ok(()) => return Ok(Some(LoginKey::in_agent(socket, &identity))),
+                Err(error) if self.was_refused(&error, name)? => {
+                    // After another error, such as a denied approval, the key's file may still work.
+                    if error.code() == ErrorCode::Session(NOT_WANTED) {
+                        self.rejected.push(identity.blob().to_vec());
+                    }
+                }
                 Err(error) => {
                     return Err(error)
                         .with_context(|| format!("the SSH agent cannot log in with {}", identity.comment()))
@@ -141,15 +159,27 @@ impl Login<'_> {
                 }
             }
         }
-        Ok(false)
+        Ok(None)
+    }
+
+    /// Logs in with one of the SSH agent's keys.
+    fn offer(&self, agent: &Agent, identity: &PublicKey) -> Result<(), ssh2::Error> {
+        match agent.userauth(&self.route.user, identity) {
+            // The timeout includes the time in which the agent waits for the user's approval, so the machine may have had
+            // no time to respond. A second call resumes the same attempt with a new timeout.
+            Err(error) if error.code() == ErrorCode::Session(TIMED_OUT) => {
+                agent.userauth(&self.route.user, identity)
+            }
+            result => result,
+        }
     }
 
     /// Tries the key in a file, first with its certificates. A file that the user did not name may be missing.
-    fn with_file(&mut self, identity: &Identity, named: bool) -> anyhow::Result<bool> {
+    fn with_file(&mut self, identity: &Identity, named: bool) -> anyhow::Result<Option<LoginKey>> {
         let file = identity.path.display();
         let text = match &identity.private {
             Ok(text) => text,
-            Err(error) if !named && error.kind() == std::io::ErrorKind::NotFound => return Ok(false),
+            Err(error) if !named && error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             Err(error) => {
                 return Err(fault(
                     format!("cannot read the key {file}: {error}"),
@@ -160,7 +190,7 @@ impl Login<'_> {
         let Some(encrypted) = is_encrypted(text) else {
             // A public key file refers to a key that the SSH agent holds.
             if !named && identity.public.is_some() {
-                return Ok(false);
+                return Ok(None);
             }
             return Err(fault(
                 format!("{file} is not a private key"),
@@ -174,15 +204,17 @@ impl Login<'_> {
             ));
         }
         for certificate in identity.certificates.iter().map(Some).chain([None]) {
-            if self.is_enough() {
+            let offered = certificate.map(|certificate| &certificate.blob).or(identity.public.as_ref());
+            if offered.is_some_and(|blob| self.rejected.contains(blob)) {
                 continue;
             }
             let passphrase = if encrypted { Some(self.keys.passphrase_of(&identity.path)?) } else { None };
             if self.with_text(identity, certificate, text, passphrase.as_deref())? {
-                return Ok(true);
+                let source = KeySource::File(identity.path.clone());
+                return Ok(Some(LoginKey { source, is_certified: certificate.is_some() }));
             }
         }
-        Ok(false)
+        Ok(None)
     }
 
     /// Tries a private key, alone or with a certificate.
@@ -222,13 +254,6 @@ impl Login<'_> {
         let certificate = Certificate::parse(blob);
         let doubt = certificate.and_then(|it| it.unfit_for_user(&self.route.user, seconds_since_1970()));
         doubt.map_or_else(String::new, |doubt| format!(" ({doubt})"))
-    }
-
-    /// Whether the limit of attempts has been reached. If so, counts the current key as untried.
-    fn is_enough(&mut self) -> bool {
-        let is_enough = self.tried.len() >= TRIES_MAX;
-        self.left += usize::from(is_enough);
-        is_enough
     }
 
     /// Whether the machine rejected the key `name`, which is then recorded. `false` means that the key was
@@ -309,15 +334,6 @@ impl Login<'_> {
             );
         }
         let tried = self.tried.join(", ");
-        if self.left > 0 {
-            return fault(
-                format!(
-                    "the machine accepts none of these keys for {user}: {tried}; {} more were not tried{unfit}",
-                    self.left
-                ),
-                "sshd allows few attempts: choose the key with --identity, or remove others from the SSH agent with `ssh-add -d`",
-            );
-        }
         fault(
             format!("the machine accepts none of these keys for {user}: {tried}{unfit}"),
             format!(

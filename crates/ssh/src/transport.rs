@@ -16,6 +16,7 @@ use socket2::{SockRef, TcpKeepalive};
 use ssh2::{Channel, Session};
 
 use super::channel::{NonBlockingGuard, directions, ready};
+use super::refusal;
 use crate::model::route::Route;
 
 /// Idle time after which the kernel sends keep-alive probes.
@@ -76,7 +77,8 @@ impl LastHop<'_> {
                     .channel_direct_tcpip(host, port, None)
                     .with_context(|| format!("the jump host {name} cannot forward a connection to {host}:{port}"))
                     .hint(format!(
-                        "check that the machine is on, and that {name} reaches it and allows `AllowTcpForwarding`"
+                        "check that the machine is on, and that {name} reaches it and allows `AllowTcpForwarding`. If the previous \
+                         command has worked, a rate limit such as `ufw limit` on the machine may be the cause: wait 30 seconds"
                     ))?;
                 let (ours, theirs) = UnixStream::pair().context("cannot create a socket pair")?;
                 theirs.set_nonblocking(true).context("cannot create a socket pair")?;
@@ -169,20 +171,16 @@ fn connect(host: &str, port: u16, timeout: Duration) -> anyhow::Result<(TcpStrea
         .hint("check the name, or use an IP address")?;
     let mut last = None;
     for address in addresses {
-        match TcpStream::connect_timeout(&address, timeout) {
+        match refusal::connect(address, timeout) {
             Ok(stream) => {
                 keep_alive(&stream).context("cannot set keep-alive on the connection")?;
                 return Ok((stream, address));
             }
-            Err(error) => last = Some((address, error)),
+            Err(error) => last = Some(error),
         }
     }
-    let Some((address, error)) = last else {
-        return Err(fault(format!("cannot resolve `{host}`"), "check the name, or use an IP address"));
-    };
-    Err(error).with_context(|| format!("cannot connect to {address}")).hint(
-        "check that the machine is on, sshd listens on that port and no firewall blocks it; use --timeout to wait longer",
-    )
+    Err(last
+        .unwrap_or_else(|| fault(format!("cannot resolve `{host}`"), "check the name, or use an IP address")))
 }
 
 /// Enables keep-alive, without which we would wait forever for a machine that has lost power.

@@ -5,7 +5,8 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::process::Stdio;
 
 use super::machine::{Machine, TIMEOUT, User, unused_address};
-use crate::support::{Running, decode_output, eventually};
+use super::up::Site;
+use crate::support::{Running, bare_command, decode_output, eventually, netns};
 
 #[test]
 fn unreachable_machines_are_reported_and_the_others_processed() {
@@ -39,6 +40,36 @@ fn unreachable_machines_are_reported_and_the_others_processed() {
         assert!(stderr.contains(&expected), "{expected}\n{stderr}");
     }
     assert_eq!(stderr.matches("hint: ").count(), 3, "{stderr}");
+}
+
+#[test]
+fn rejection_by_a_firewall_is_told_apart_from_a_closed_port() {
+    let _inside = netns::isolate();
+    let user = User::new();
+    for (program, host) in [("iptables", "127.0.0.1"), ("ip6tables", "[::1]")] {
+        let machine = format!("{host}:2222");
+        let connect = || user.fleet(&["--machines", &machine, "list-machines"]).2;
+        let closed = connect();
+        assert!(closed.contains("check that sshd listens") && !closed.contains("has rejected"), "{closed}");
+        // `ufw limit` ends in this rule.
+        let rule = "-A INPUT -p tcp --dport 2222 -j REJECT".split(' ');
+        assert!(bare_command(program).args(rule).status().unwrap().success());
+        let rejected = connect();
+        for expected in
+            ["a firewall has rejected the connection", "`ufw limit`", "to any port 2222 proto tcp`"]
+        {
+            assert!(rejected.contains(expected), "{expected}: {rejected}");
+        }
+    }
+}
+
+#[test]
+fn up_refuses_an_example_email_address_before_it_installs_anything() {
+    let site = Site::new(1);
+    let (code, _, stderr) =
+        site.up(1, &["--proxy", "--acme-domain", "shop.test", "--acme-email", "ops@example.com"]);
+    assert!(code == 1 && stderr.contains("because example.com is reserved for examples"), "{stderr}");
+    assert!(!site.machines[0].path("opt/bin").exists());
 }
 
 #[test]
