@@ -1,7 +1,7 @@
 //! Chooses the operator's signing key, signs submissions, and reports which keys the cluster accepts.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use corediscover_base::table::lay_out;
@@ -15,29 +15,85 @@ use corediscover_host::hint::fault;
 use super::cluster::Cluster;
 use crate::signing::{SigningKey, signing_keys};
 
-/// The files in which to search for the operator's signing key.
+/// The places in which to search for the operator's signing key.
+#[derive(Default)]
 pub struct KeyFiles {
     /// The value of `--signing-key`, which rules out all other keys.
     pub given: Option<PathBuf>,
-    /// The files to try before the keys of the SSH agent.
+    /// The keys that have logged in to the machines. They are tried first.
+    pub logins: Vec<LoginKey>,
+    /// The files to try before the other keys of the SSH agent.
     pub candidates: Vec<PathBuf>,
+    /// The keys that have logged in with a certificate. They are tried after the files, because they may be short-lived.
+    pub certified_logins: Vec<LoginKey>,
+}
+
+/// The location of a key that has logged in over SSH.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LoginKey {
+    File(PathBuf),
+    /// `socket` is `None` for the agent that `SSH_AUTH_SOCK` names.
+    Agent {
+        public: Signer,
+        socket: Option<PathBuf>,
+    },
+}
+
+impl LoginKey {
+    /// `None` if this kind of key cannot sign units.
+    fn load(&self) -> Option<SigningKey> {
+        match self {
+            Self::File(path) => SigningKey::read(path).ok(),
+            Self::Agent { public, socket } => Some(SigningKey::of_agent(public.clone(), socket.as_deref())),
+        }
+    }
+
+    fn socket(&self) -> Option<&Path> {
+        match self {
+            Self::File(_) => None,
+            Self::Agent { socket, .. } => socket.as_deref(),
+        }
+    }
+}
+
+impl KeyFiles {
+    /// The operator's keys in the order of preference. They are read on demand, because that may need a passphrase.
+    fn keys(&self) -> anyhow::Result<Box<dyn Iterator<Item = SigningKey> + '_>> {
+        if let Some(path) = self.given.as_ref().filter(|path| !path.as_os_str().is_empty()) {
+            return Ok(Box::new(std::iter::once(SigningKey::read(path)?)));
+        }
+        let is_new = |path: &&PathBuf| !self.logins.contains(&LoginKey::File((*path).clone()));
+        let files = self.candidates.iter().filter(is_new).filter_map(|path| SigningKey::read(path).ok());
+        let sockets = self.logins.iter().chain(&self.certified_logins).filter_map(LoginKey::socket);
+        let in_agents = std::iter::once(None).chain(sockets.map(Some)).flat_map(SigningKey::in_agent_at);
+        let certified = self.certified_logins.iter().filter_map(LoginKey::load);
+        Ok(Box::new(
+            self.logins.iter().filter_map(LoginKey::load).chain(files).chain(certified).chain(in_agents),
+        ))
+    }
 }
 
 /// The first of the operator's keys that `is_allowed` accepts.
 pub fn own_key(keys: &KeyFiles, is_allowed: impl Fn(&Signer) -> bool) -> anyhow::Result<SigningKey> {
-    let given = keys.given.as_ref().filter(|path| !path.as_os_str().is_empty());
-    let candidates: Box<dyn Iterator<Item = SigningKey>> = match given {
-        Some(path) => Box::new(std::iter::once(SigningKey::read(path)?)),
-        None => Box::new(
-            keys.candidates
-                .iter()
-                .filter_map(|path| SigningKey::read(path).ok())
-                .chain(std::iter::once_with(SigningKey::in_agent).flatten()),
-        ),
-    };
-    let mut tried = Vec::new();
-    let found =
-        candidates.inspect(|key| tried.push(key.public.fingerprint())).find(|key| is_allowed(&key.public));
+    best_key(keys, &is_allowed, &is_allowed)
+}
+
+/// The first of the operator's keys that `is_preferred` accepts, or else the first that `is_allowed` accepts.
+fn best_key(
+    keys: &KeyFiles,
+    is_preferred: impl Fn(&Signer) -> bool,
+    is_allowed: impl Fn(&Signer) -> bool,
+) -> anyhow::Result<SigningKey> {
+    let (mut tried, mut found) = (Vec::new(), None);
+    for key in keys.keys()? {
+        if is_allowed(&key.public) && is_preferred(&key.public) {
+            return Ok(key);
+        }
+        if !tried.contains(&key.public.fingerprint()) {
+            tried.push(key.public.fingerprint());
+        }
+        found = found.or(is_allowed(&key.public).then_some(key));
+    }
     found.ok_or_else(|| {
         if tried.is_empty() {
             let advice = "pass a key with --signing-key, or create one with `ssh-keygen -t ed25519`. To use a forwarded agent under sudo, add `--preserve-env=SSH_AUTH_SOCK` to sudo";
@@ -59,10 +115,12 @@ pub fn sign<'a>(
         return Ok(());
     }
     let live = || overview.machines.iter().filter(|(_, machine)| machine.presence != Presence::Dead);
-    let key = own_key(keys, |key| live().any(|(_, machine)| machine.signers.contains(&key.fingerprint())))?;
+    let accepting =
+        |key: &Signer| live().filter(|(_, machine)| machine.signers.contains(&key.fingerprint())).count();
+    let key = best_key(keys, |key| accepting(key) == live().count(), |key| accepting(key) > 0)?;
     for (node, _) in live().filter(|(_, machine)| !machine.signers.contains(&key.public.fingerprint())) {
         output.note(&format!(
-            "WARNING: {node} does not accept your key; add it with `corediscover fleet signers add`"
+            "warning: {node} does not accept your key; add it with `corediscover fleet signers add`"
         ));
     }
     key.sign(&overview.cluster, &mut units)

@@ -19,7 +19,7 @@ use crate::commands::machines::MachineOptions;
 use crate::commands::up::UNCHANGED;
 use crate::model::formation::Facts;
 
-/// The signers for machines that have none yet: the operator's key in a new cluster, and otherwise the keys that
+/// The signers for machines that have none yet: the key that has logged in for a new cluster, and otherwise the keys that
 /// all listed members allow, so that one compromised member cannot add a key.
 pub(crate) fn first_signers(fleet: &Fleet, options: &MachineOptions) -> anyhow::Result<Vec<Signer>> {
     let members = fleet.machines.iter().filter(|machine| machine.survey.has_scheduler);
@@ -29,7 +29,10 @@ pub(crate) fn first_signers(fleet: &Fleet, options: &MachineOptions) -> anyhow::
     let is_common =
         |key: &&Signer| lists.iter().all(|list| list.iter().any(|other| other.key() == key.key()));
     let common: Vec<Signer> = lists.first().into_iter().flatten().filter(is_common).cloned().collect();
-    Ok(if common.is_empty() { vec![own_key(&options.key_files(), |_| true)?.public] } else { common })
+    if !common.is_empty() {
+        return Ok(common);
+    }
+    Ok(vec![own_key(&signers::operator_keys(options, &fleet.machines), |_| true)?.public])
 }
 
 /// Starts the executors, and waits until the leader has their heartbeats. `unchanged` has the machines on which

@@ -8,7 +8,8 @@ use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::signer::{Signer, parse_file};
 use corediscover_host::console::{Console, EXIT_FAILED, EXIT_SUCCESS};
 use corediscover_host::hint::fault;
-use corediscover_scheduler::operations::signers::{check_unused, table};
+use corediscover_scheduler::operations::signers::{KeyFiles, LoginKey, check_unused, table};
+use corediscover_ssh::KeySource;
 
 use crate::Machine;
 use crate::commands::backend::Backend;
@@ -17,6 +18,24 @@ use crate::commands::machines::MachineOptions;
 
 /// How long the executors may take to report a changed file.
 const REPORT_WAIT: Duration = Duration::from_secs(15);
+
+/// The operator's keys for signing units, beginning with those that have logged in to `machines`.
+pub(crate) fn operator_keys(options: &MachineOptions, machines: &[Machine]) -> KeyFiles {
+    let mut keys = options.key_files();
+    // Vagrant's keys belong to a single machine, or are published.
+    let own = machines.iter().filter(|machine| machine.target.vagrant.is_none());
+    for login in own.filter_map(|machine| machine.connection.login_key()) {
+        let key = match login.source.clone() {
+            KeySource::File(path) => Some(LoginKey::File(path)),
+            KeySource::Agent { socket, public } => {
+                public.parse().ok().map(|public| LoginKey::Agent { public, socket })
+            }
+        };
+        let list = if login.is_certified { &mut keys.certified_logins } else { &mut keys.logins };
+        list.extend(key.filter(|key| !list.contains(key)));
+    }
+    keys
+}
 
 pub(super) fn parse(text: &str) -> anyhow::Result<Vec<Signer>> {
     parse_file(text)
