@@ -16,6 +16,11 @@ const NAME_BYTES_MAX: usize = 200;
 const LABEL_BYTES_MAX: usize = 63;
 const URL_BYTES_MAX: usize = 512;
 const CA_BYTES_MAX: usize = 64 << 10;
+/// Let's Encrypt rejects contact addresses in exactly these domains, which are reserved for examples (RFC 2606).
+const EXAMPLE_DOMAINS: [&str; 3] = ["example.com", "example.net", "example.org"];
+/// It also rejects addresses without a public top-level domain. These are the common ones.
+const PRIVATE_TOP_LEVELS: [&str; 10] =
+    ["corp", "example", "home", "internal", "invalid", "lan", "local", "localdomain", "localhost", "test"];
 
 /// Defines a string that only `FromStr` validates. Stored values are not validated again, so that they stay readable
 /// if the rules change.
@@ -92,7 +97,7 @@ impl FromStr for Email {
         });
         if !is_valid || address.contains(char::is_whitespace) {
             return Err(format!(
-                "{text:?} is not an email address: write one address, such as ops@example.com"
+                "{text:?} is not an email address: write one address in the form NAME@DOMAIN"
             ));
         }
         Ok(Self(address.to_owned()))
@@ -112,6 +117,14 @@ impl FromStr for Directory {
             ));
         }
         Ok(Self(url.to_owned()))
+    }
+}
+
+impl Directory {
+    /// Whether this is the production or staging directory of Let's Encrypt.
+    fn is_lets_encrypt(&self) -> bool {
+        let host = self.0.trim_start_matches("https://").split(['/', ':']).next().unwrap_or_default();
+        host.to_ascii_lowercase().ends_with(".api.letsencrypt.org")
     }
 }
 
@@ -185,6 +198,30 @@ impl Settings {
 impl SettingsChange {
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
+    }
+
+    /// Refuses a change after which the CA would reject the account's email address.
+    ///
+    /// This is not part of [`Self::prepare`], because a proxy must still register if its unit has such an address.
+    pub fn check_contact(&self, current: &Settings) -> Result<(), String> {
+        let next = current.with(self);
+        let is_changed = self.email.is_some() || self.directory.is_some();
+        let Some(email) = next.email.filter(|_| is_changed && next.directory.is_lets_encrypt()) else {
+            return Ok(());
+        };
+        let domain =
+            email.0.rsplit('@').next().unwrap_or_default().trim_end_matches('.').to_ascii_lowercase();
+        let top_level = domain.rsplit('.').next().unwrap_or_default();
+        let reason = if EXAMPLE_DOMAINS.contains(&domain.as_str()) {
+            format!("{domain} is reserved for examples")
+        } else if PRIVATE_TOP_LEVELS.contains(&top_level) {
+            format!(".{top_level} is not a public top-level domain")
+        } else {
+            return Ok(());
+        };
+        Err(format!(
+            "Let's Encrypt rejects the address {email}, because {reason}: pass your own address with --acme-email"
+        ))
     }
 
     /// Validates and normalises a change from an API request.

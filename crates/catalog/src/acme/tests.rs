@@ -77,6 +77,30 @@ fn domains_include_their_subdomains_but_single_names_do_not() {
 }
 
 #[test]
+fn reserved_email_domains_are_refused_only_for_lets_encrypt() {
+    let email =
+        |text: &str| SettingsChange { email: Some(text.parse().unwrap()), ..SettingsChange::default() };
+    let directory =
+        |url: &str| SettingsChange { directory: Some(url.parse().unwrap()), ..SettingsChange::default() };
+    let public = Settings::default();
+    let private = public.with(&directory("https://ca.test/dir"));
+    for (address, reason) in [
+        ("ops@example.com", "example.com is reserved for examples"),
+        ("ops@Example.ORG", "example.org is reserved for examples"),
+        ("ops@office.local", ".local is not a public top-level domain"),
+    ] {
+        assert!(email(address).check_contact(&public).unwrap_err().contains(reason), "{address}");
+        assert_eq!(email(address).check_contact(&private), Ok(()));
+    }
+    assert_eq!(email("ops@my-example.com").check_contact(&public), Ok(()));
+    let staging = directory("https://acme-staging-v02.api.letsencrypt.org/directory");
+    assert!(staging.check_contact(&private.with(&email("ops@example.com"))).is_err());
+    // An address that is already stored does not block other changes.
+    let domain = SettingsChange { domains: vec![name("shop.org")], ..SettingsChange::default() };
+    assert_eq!(domain.check_contact(&public.with(&email("ops@example.com"))), Ok(()));
+}
+
+#[test]
 fn restart_of_a_proxy_does_not_undo_a_later_change() {
     assert_eq!(
         catalog([proxy(), other_ca(), proxy()]).table::<Acme>().settings.directory.as_str(),

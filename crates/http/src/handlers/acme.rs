@@ -3,7 +3,7 @@
 use corediscover_agent_core::handle::ReadMode;
 use corediscover_base::count::relative;
 use corediscover_catalog::acme::{
-    Acme, AcmeCommand, HostName, ProxyRegistration, Report, SettingsChange, State,
+    Acme, AcmeCommand, HostName, ProxyRegistration, Report, Settings, SettingsChange, State,
 };
 use corediscover_catalog::state::{Command, Reply, ServerQuery, ServerRows, Table as _, TableCommand};
 use corediscover_host::tls::Authorities;
@@ -27,7 +27,9 @@ pub(crate) async fn report(api: &Api, request: &Request) -> Result<ApiResponse, 
 pub(crate) async fn configure(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
     let mut change: Box<SettingsChange> = serde_json::from_slice(&request.body).map_err(decode_failed)?;
-    if !prepare(api, &mut change).await? && change.is_empty() {
+    let settings = prepare(api, &mut change).await?;
+    change.check_contact(&settings).map_err(HttpError::Invalid)?;
+    if !settings.is_on() && change.is_empty() {
         return Ok(ApiResponse::boolean(false));
     }
     propose(api, AcmeCommand::Configure(change)).await
@@ -80,7 +82,7 @@ pub(crate) async fn register(api: &Api, request: &Request) -> Result<ApiResponse
         return Err(HttpError::invalid("A proxy cannot remove domains"));
     }
     check_flags(&registration.flags).map_err(HttpError::Invalid)?;
-    if !prepare(api, &mut registration.settings).await? {
+    if !prepare(api, &mut registration.settings).await?.is_on() {
         // A cluster without ACME must not raise its protocol version.
         return Ok(ApiResponse::boolean(false));
     }
@@ -92,14 +94,14 @@ fn decode_failed(error: serde_json::Error) -> HttpError {
     HttpError::Invalid(format!("Request decode failed: {error}"))
 }
 
-/// Validates a change, and returns whether ACME will be on after it.
-async fn prepare(api: &Api, change: &mut SettingsChange) -> Result<bool, HttpError> {
+/// Validates a change, and returns the settings after it.
+async fn prepare(api: &Api, change: &mut SettingsChange) -> Result<Settings, HttpError> {
     let settings = current(api).await?.settings;
     change.prepare(&settings).map_err(HttpError::Invalid)?;
     if let Some(Err(error)) = change.ca.as_deref().map(Authorities::from_pem) {
         return Err(HttpError::Invalid(format!("cannot use the CA file: {}", hint::causes(&error))));
     }
-    Ok(settings.with(change).is_on())
+    Ok(settings.with(change))
 }
 
 async fn current(api: &Api) -> Result<Box<Report>, HttpError> {
