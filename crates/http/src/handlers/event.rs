@@ -73,9 +73,7 @@ async fn check(event: &UserEvent) -> Result<(), HttpError> {
         return Err(HttpError::Internal("Cannot provide tag filter without service filter".to_owned()));
     }
     if event.size() > USER_EVENT_BYTES_MAX {
-        return Err(HttpError::Internal(format!(
-            "user event exceeds configured limit of {USER_EVENT_BYTES_MAX} bytes before encoding"
-        )));
+        return Err(HttpError::EventTooLarge(USER_EVENT_BYTES_MAX));
     }
     let filters =
         [("node", &event.node_filter), ("service", &event.service_filter), ("tag", &event.tag_filter)];

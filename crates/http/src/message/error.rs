@@ -100,6 +100,9 @@ pub(crate) enum HttpError {
     /// 413 for a body without `Content-Length`.
     #[error("Request body too large, max size: {limit} bytes. {kind}")]
     StreamTooLarge { limit: usize, kind: LimitKind },
+    /// 500 for a user event that is too large, as in Consul.
+    #[error("user event exceeds configured limit of {0} bytes before encoding")]
+    EventTooLarge(usize),
     /// 400 if the request exceeds a limit, 413 if the response would exceed one.
     #[error(transparent)]
     Limit(#[from] LimitError),
@@ -212,6 +215,7 @@ impl HttpError {
             | Self::Filter(_)
             | Self::OtherDatacenter(_)
             | Self::Federation(_)
+            | Self::EventTooLarge(_)
             | Self::Internal(_) => StatusCode::INTERNAL_SERVER_ERROR,
         }
     }
@@ -232,6 +236,8 @@ pub(crate) enum LimitKind {
     Setting(&'static str),
     General,
     Snapshot,
+    Import,
+    Event,
     WithoutToken,
     Forwarded,
 }
@@ -241,7 +247,9 @@ impl fmt::Display for LimitKind {
         let subject = match self {
             Self::Setting(key) => return write!(f, "See {LIMIT_DOCUMENTATION}#{key}."),
             Self::General => "requests other than KV writes, transactions and snapshots",
-            Self::Snapshot => "snapshots and imports",
+            Self::Snapshot => "snapshots",
+            Self::Import => "one request of an import",
+            Self::Event => "user events",
             Self::WithoutToken => "endpoints that need no token",
             Self::Forwarded => "a request to another datacenter; send it to an agent in that datacenter",
         };

@@ -156,6 +156,10 @@ pub(crate) enum BodyKind {
     Transaction,
     /// `Limits::snapshot_bytes` and `Limits::snapshot_deadline` apply. An audit also lists refused requests.
     Snapshot,
+    /// Like `Snapshot`, but with the much smaller limit of one request of `migrate`.
+    Import,
+    /// The payload of a user event, which must fit into a gossip message.
+    Event,
 }
 
 /// The response headers that are added to the handler's own.

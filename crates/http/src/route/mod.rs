@@ -74,8 +74,8 @@ impl Route {
         matches!(self.body, BodyKind::KvValue | BodyKind::Transaction)
     }
 
-    /// Whether the body is a snapshot of the catalog.
+    /// Whether the body is a snapshot of the catalog, or a part of one.
     pub(crate) fn takes_snapshot(&self) -> bool {
-        self.body == BodyKind::Snapshot
+        matches!(self.body, BodyKind::Snapshot | BodyKind::Import)
     }
 }

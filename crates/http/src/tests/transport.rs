@@ -131,6 +131,7 @@ async fn chunked_body_is_read_only_up_to_the_limit_that_the_error_names() {
     for (path, limit, name) in [
         ("snapshot?dc=dc2", 30 << 20, "another datacenter"),
         ("snapshot?dc=dc1", 31 << 20, "limit for snapshots"),
+        ("operator/import", 5 << 20, "one request of an import"),
         ("catalog/register", 1 << 20, "requests other than KV writes"),
         ("kv/a", 512 << 10, "#kv_max_value_size"),
         ("txn", 512 << 10, "#txn_max_req_len"),
@@ -146,6 +147,29 @@ async fn chunked_body_is_read_only_up_to_the_limit_that_the_error_names() {
             "{text}"
         );
     }
+}
+
+#[tokio::test]
+async fn announced_body_over_the_routes_limit_is_refused_before_it_is_sent() {
+    let subject = TestApi::start().await;
+    let waits = "Expect: 100-continue\r\n";
+    for (path, length, expect, status, limit) in [
+        ("operator/import", 200 << 20, "", 413, 5 << 20),
+        ("operator/import", (5 << 20) + 1, waits, 413, 5 << 20),
+        ("snapshot", (256 << 20) + 1, "", 413, 256 << 20),
+        ("kv/a", (512 << 10) + 1, waits, 413, 512 << 10),
+        ("event/fire/a", 513, waits, 500, 512),
+    ] {
+        let mut client = subject.connect().await;
+        client
+            .write(&format!("PUT /v1/{path} HTTP/1.1\r\nHost: t\r\n{expect}Content-Length: {length}\r\n\r\n"))
+            .await;
+        let reply = tokio::time::timeout(DEADLINE, client.read(false)).await.expect(path);
+        assert_eq!(reply.status, status, "{path}");
+        assert!(reply.text().contains(&format!(" {limit} bytes")), "{path}: {}", reply.text());
+    }
+    // A client that sends a slightly too large import without waiting also gets the reason.
+    assert_eq!(subject.put("/v1/operator/import", &"x".repeat(6 << 20)).await.status, 413);
 }
 
 #[tokio::test]

@@ -15,10 +15,12 @@ use crate::message::request::{Query, same_datacenter};
 use crate::route::{BodyKind, Permission, Route};
 use corediscover_agent_core::acl::Caller;
 use corediscover_agent_core::federation::messages::BODY_BYTES_MAX;
+use corediscover_gossip::USER_EVENT_BYTES_MAX;
+use corediscover_snapshot::import;
 
 /// Maximum bytes of a rejected body to read and discard. Clients read the error only after they have sent the
 /// body.
-const DRAIN_BYTES_MAX: u64 = 4 * 1024 * 1024;
+const DRAIN_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// Maximum body size in bytes for a caller without permissions. Equal to the request header limit.
 pub(super) const SMALL_BODY_BYTES_MAX: usize = 64 * 1024;
 
@@ -26,16 +28,30 @@ pub(super) const SMALL_BODY_BYTES_MAX: usize = 64 * 1024;
 pub(super) struct BodyLimit {
     pub(super) limit: usize,
     deadline: Duration,
-    pub(super) kind: LimitKind,
+    kind: LimitKind,
     /// Whether the limit is lower than usual, because the caller has no permission on the route.
     pub(super) is_unpermitted: bool,
+}
+
+impl BodyLimit {
+    /// The error for a body that exceeds the limit. `length` is `None` if the client has not announced it.
+    pub(super) fn exceeded(&self, length: Option<u64>) -> HttpError {
+        let Self { limit, kind, .. } = *self;
+        match (kind, length) {
+            _ if self.is_unpermitted => HttpError::BodyNotPermitted(limit),
+            (LimitKind::Event, _) => HttpError::EventTooLarge(limit),
+            (_, Some(length)) => HttpError::BodyTooLarge { length, limit, kind },
+            (_, None) => HttpError::StreamTooLarge { limit, kind },
+        }
+    }
 }
 
 impl Api {
     /// Discards the body of a rejected request; see [`DRAIN_BYTES_MAX`].
     pub(super) async fn skip(&self, head: &Parts, body: Incoming) -> Result<(), HttpError> {
         // A client that sent `Expect` waits for the response before it sends the body.
-        if head.headers.contains_key(EXPECT) {
+        // Reading a part of a longer body would not help its sender.
+        if head.headers.contains_key(EXPECT) || body.size_hint().lower() > DRAIN_BYTES_MAX {
             return Ok(());
         }
         let skipped = tokio::time::timeout(self.settings.limits.body_deadline, drain(body)).await;
@@ -51,6 +67,8 @@ impl Api {
             }
             BodyKind::KvValue => (limits.value_bytes, LimitKind::Setting("kv_max_value_size")),
             BodyKind::Snapshot => (limits.snapshot_bytes, LimitKind::Snapshot),
+            BodyKind::Import => (import::REQUEST_BYTES_MAX, LimitKind::Import),
+            BodyKind::Event => (USER_EVENT_BYTES_MAX, LimitKind::Event),
             BodyKind::Units => (limits.body_bytes.saturating_mul(2), LimitKind::General),
             BodyKind::General => (limits.body_bytes, LimitKind::General),
         };
@@ -69,29 +87,24 @@ impl Api {
         route: &Route,
         query: &Query,
         caller: &Caller,
+        head: &Parts,
         body: Incoming,
     ) -> Result<Bytes, HttpError> {
-        let BodyLimit { limit, deadline, kind, is_unpermitted } = self.body_limit(route, query, caller);
+        let limit = self.body_limit(route, query, caller);
         let announced = body.size_hint().lower();
-        let reading = async {
-            if announced > limit as u64 {
-                drain(body).await;
-                return Err(HttpError::BodyTooLarge { length: announced, limit, kind });
-            }
-            collect(Limited::new(body, limit)).await.map_err(|error| {
-                if error.is::<LengthLimitError>() {
-                    HttpError::StreamTooLarge { limit, kind }
-                } else {
-                    HttpError::BodyBroken(error.to_string())
-                }
-            })
-        };
-        match tokio::time::timeout(deadline, reading).await.unwrap_or(Err(HttpError::BodyTooSlow)) {
-            Err(HttpError::BodyTooLarge { .. } | HttpError::StreamTooLarge { .. }) if is_unpermitted => {
-                Err(HttpError::BodyNotPermitted(limit))
-            }
-            read => read,
+        if announced > limit.limit as u64 {
+            // The size is the cause, even if the client is also too slow.
+            drop(self.skip(head, body).await);
+            return Err(limit.exceeded(Some(announced)));
         }
+        let reading = tokio::time::timeout(limit.deadline, collect(Limited::new(body, limit.limit)));
+        reading.await.map_err(|_| HttpError::BodyTooSlow)?.map_err(|error| {
+            if error.is::<LengthLimitError>() {
+                limit.exceeded(None)
+            } else {
+                HttpError::BodyBroken(error.to_string())
+            }
+        })
     }
 }
 

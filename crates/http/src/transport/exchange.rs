@@ -148,7 +148,7 @@ impl Api {
             }
         };
         let body = if head.method != Method::GET && !body.is_end_stream() {
-            match self.body(route, &query, &caller, body).await {
+            match self.body(route, &query, &caller, head, body).await {
                 Ok(body) => body,
                 Err(error) => return refusal(route, &error),
             }

@@ -3,7 +3,6 @@
 use corediscover_host::runtime::{Boxed, boxed};
 use hyper::HeaderMap;
 
-use super::body::BodyLimit;
 use super::in_process::InProcessApi;
 use crate::dispatch::refusal;
 use crate::message::error::HttpError;
@@ -44,11 +43,11 @@ impl InProcessApi {
         let ApiRequest { parameter, query, cache_control, body, token, wait, node, hops, .. } = forwarded;
         let query = Query::parse(&query).ok_or_else(|| HttpError::invalid("Invalid query parameters"))?;
         let caller = self.api.admitted_by_cluster(route, &parameter, &query, || or_anonymous(token)).await?;
-        let BodyLimit { limit, kind, is_unpermitted, .. } = self.api.body_limit(route, &query, &caller);
+        let limit = self.api.body_limit(route, &query, &caller);
         let body = match body {
-            Some(body) if body.len() <= limit => body,
-            _ if is_unpermitted => return Err(HttpError::BodyNotPermitted(limit)),
-            Some(body) => return Err(HttpError::BodyTooLarge { length: body.len() as u64, limit, kind }),
+            Some(body) if body.len() <= limit.limit => body,
+            Some(body) => return Err(limit.exceeded(Some(body.len() as u64))),
+            None if limit.is_unpermitted => return Err(limit.exceeded(None)),
             None => return Ok(ApiResponse::empty()),
         };
         let wait = wait.min(self.api.settings.limits.waits.longest);

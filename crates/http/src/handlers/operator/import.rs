@@ -6,7 +6,7 @@ use corediscover_agent_core::handle::ProposeError;
 use corediscover_agent_core::large_message::LargeMessage as _;
 use corediscover_catalog::state::{Command, Reply, TxnOp};
 use corediscover_host::runtime::compute;
-use corediscover_snapshot::import::{self, COMMANDS_MAX, PackedError, REQUEST_BYTES_MAX, Rejection};
+use corediscover_snapshot::import::{self, COMMANDS_MAX, PackedError, Rejection};
 
 use crate::api::Api;
 use crate::message::error::HttpError;
@@ -17,14 +17,6 @@ use crate::message::response::ApiResponse;
 /// log entry, as do all registrations.
 pub(crate) async fn run(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
-    let too_large = || {
-        HttpError::ResultTooLarge(format!(
-            "An import is limited to {COMMANDS_MAX} commands and {REQUEST_BYTES_MAX} bytes"
-        ))
-    };
-    if request.body.len() > REQUEST_BYTES_MAX {
-        return Err(too_large());
-    }
     import::check_encoding(&request.body).map_err(|error| match error {
         PackedError::TooManyValues => HttpError::ResultTooLarge(format!("The import {error}")),
         _ => HttpError::Invalid(format!("The import {error}")),
@@ -32,7 +24,7 @@ pub(crate) async fn run(api: &Api, request: &Request) -> Result<ApiResponse, Htt
     let commands =
         Vec::<Command>::decode(&request.body).map_err(|error| HttpError::Invalid(error.to_string()))?;
     if commands.len() > COMMANDS_MAX {
-        return Err(too_large());
+        return Err(HttpError::ResultTooLarge(format!("An import is limited to {COMMANDS_MAX} commands")));
     }
     let (mut rejections, mut kv, mut registrations) = (Vec::new(), Vec::new(), Vec::new());
     for (position, command) in commands.into_iter().enumerate() {

@@ -168,7 +168,7 @@ routes! {
     /// Fires a user event.
     PUT "/v1/event/fire/*" => event::fire.await,
         permission: EventWrite, acls: Optional, recheck: BarrierFirst, audit: NoRows,
-        new_member: Waits, forward: OnRequest, body: General, headers: Plain, log: Path;
+        new_member: Waits, forward: OnRequest, body: Event, headers: Plain, log: Path;
 
     /// Lists the user events that this agent has received recently.
     GET "/v1/event/list" => event::list.await,

@@ -94,5 +94,5 @@ routes! {
     /// Imports the rows that `corediscover migrate` has read from Consul.
     PUT "/v1/operator/import" => import::run.await,
         permission: AclWrite, acls: Optional, recheck: InLog, audit: NoRows,
-        new_member: Waits, forward: OnRequest, body: Snapshot, headers: Plain, log: Path;
+        new_member: Waits, forward: OnRequest, body: Import, headers: Plain, log: Path;
 }
