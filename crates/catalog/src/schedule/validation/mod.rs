@@ -162,9 +162,8 @@ pub fn parse_unit(name: &str, text: &str) -> Result<ParsedUnit, UnitError> {
 fn syntax_error(remark: Remark<'_>) -> Option<String> {
     Some(match remark {
         Remark::Long { .. } => format!("line too long (max {LINE_BYTES_LIMIT} bytes): split it with `\\`"),
-        Remark::CommentInContinuation => {
-            "a continued line contains a comment: move it above the option".to_owned()
-        }
+        // systemd skips such a comment since version 240, and so does our parser.
+        Remark::CommentInContinuation => return None,
         Remark::NotAnOption { after_backslash: true, .. } => {
             "remove the whitespace after the `\\` on the previous line".to_owned()
         }
