@@ -47,6 +47,10 @@ fn client_recovers_from_losing_the_only_server_and_imports_a_backup() {
     assert!(
         text.contains("If m1 is lost for good, run `corediscover operator recover` on the other machine")
     );
+    assert!(
+        text.contains("`corediscover fleet backup FILE`") && text.contains("snapshot restore FILE`"),
+        "{text}"
+    );
     assert!(client.put("/v1/kv/app/port", "6379"));
     assert!(client.put("/v1/agent/service/register", r#"{"Name": "web", "Port": 80}"#));
     let external = r#"{"Node": "printer", "Address": "10.9.9.9", "Service": {"Service": "print"}}"#;

@@ -207,11 +207,11 @@ fn few_machines(leader: &str, voters: usize) -> Vec<String> {
     vec![
         format!(
             "{leader} is the only server: without it, writes fail and the KV entries are unavailable. Keep a \
-             backup (`corediscover operator export FILE`), or add a third machine"
+             backup (`corediscover fleet backup FILE` on your workstation), or add a third machine"
         ),
         format!(
             "If {leader} is lost for good, run `corediscover operator recover` on the other machine, then \
-             `corediscover operator import FILE`"
+             `corediscover snapshot restore FILE`"
         ),
     ]
 }
