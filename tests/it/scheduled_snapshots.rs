@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -18,6 +18,8 @@ use crate::support::machine::{Machine, TIMEOUT, formed};
 use crate::support::{Running, bare_command, eventually, loopback};
 
 const SECRET: &str = "s3/secret+4417";
+/// The end of the name of an outdated snapshot, which the mock of S3 lists for a bucket in the host name.
+const OLD_OBJECT: &str = "20200101T000000Z-1.snap.age";
 
 fn server(name: &str) -> Machine {
     let machine = Machine::agent(name, &["-server", "-bootstrap"]).started();
@@ -125,9 +127,21 @@ fn serve_s3(stream: &TcpStream) -> std::io::Result<String> {
         (&mut reader).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
     let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
     reader.read_exact(&mut vec![0; length.unwrap_or(0)])?;
-    let request = head.into_iter().next().unwrap_or_default();
+    let request = head.first().cloned().unwrap_or_default();
     let has_key = |id: &str| request.contains(&format!("X-Amz-Credential={id}%2F"));
-    let (status, body) = if has_key("id") || (has_key("writer") && request.starts_with("PUT ")) {
+    // As at real providers, the host name can select the bucket. The whole path is then the key of an object.
+    let is_in_host = head.iter().any(|line| line.starts_with("host: backups."));
+    let old;
+    let (status, body) = if is_in_host && request.starts_with("GET /?") {
+        let prefix = request.split("&prefix=").nth(1).and_then(|rest| rest.split(['&', ' ']).next());
+        let key = format!("{}{OLD_OBJECT}", prefix.unwrap_or_default());
+        old = format!(
+            r#"<ListBucketResult xmlns="http://s3.amazonaws.com/doc/2006-03-01/"><Contents><Key>{key}</Key></Contents></ListBucketResult>"#
+        );
+        (200, old.as_str())
+    } else if is_in_host && request.starts_with("GET ") {
+        (404, "<Error><Code>NoSuchKey</Code></Error>")
+    } else if has_key("id") || (has_key("writer") && request.starts_with("PUT ")) {
         (200, r#"<ListBucketResult xmlns="http://s3.amazonaws.com/doc/2006-03-01/"></ListBucketResult>"#)
     } else {
         (403, "<Error><Code>AccessDenied</Code></Error>")
@@ -138,8 +152,8 @@ fn serve_s3(stream: &TcpStream) -> std::io::Result<String> {
 }
 
 /// Starts a mock of S3. Returns the URL of a bucket, and the requests that arrive.
-fn mock_s3() -> (String, Receiver<String>) {
-    let listener = TcpListener::bind((loopback(), 0)).unwrap();
+fn mock_s3(address: Ipv4Addr) -> (String, Receiver<String>) {
+    let listener = TcpListener::bind((address, 0)).unwrap();
     let url = format!("http://{}/backups", listener.local_addr().unwrap());
     let (sender, requests) = mpsc::channel();
     std::thread::spawn(move || {
@@ -156,7 +170,7 @@ fn upload_settings_are_replaced_only_by_ones_that_work() {
     let server = server("m1");
     let client = Machine::agent("m2", &["-retry-join", &server.address.to_string()]).started();
     formed(&[&server, &client], 2);
-    let (url, requests) = mock_s3();
+    let (url, requests) = mock_s3(loopback());
     let recipients = server.home().join("key.pub");
     let schedule = |id: &str, url: &str| {
         format!(
@@ -185,6 +199,20 @@ fn upload_settings_are_replaced_only_by_ones_that_work() {
     assert!(requests.try_iter().any(is_cleanup));
     run(&client, 0, &(schedule("writer", &url) + " --keep-all-uploads"));
     assert_eq!(report(&server)["Settings"]["Upload"]["AccessKeyID"], "writer");
+}
+
+#[test]
+fn bucket_in_the_host_name_is_listed_and_pruned() {
+    let server = server("m1");
+    let (url, requests) = mock_s3(Ipv4Addr::LOCALHOST);
+    let url = url.replace("/backups", "/nightly").replace("127.0.0.1", "backups.localhost");
+    let schedule = "corediscover snapshot schedule --credentials-file s3.env --recipients-file key.pub --keep 1 --keep-daily 0";
+    run(&server, 0, &format!("{schedule} --upload {url}"));
+    eventually(TIMEOUT, "the outdated object is deleted", || {
+        requests.try_iter().find(|line| line.starts_with("DELETE /nightly/") && line.contains(OLD_OBJECT))
+    });
+    let refusal = run(&server, 1, &format!("{schedule} --upload {}", url.replace("/nightly", "")));
+    assert!(refusal.contains("https://BUCKET.HOST/PREFIX"), "{refusal}");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, bail, ensure};
+use anyhow::{Context as _, anyhow, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use corediscover_catalog::backups::{Settings, StoredSnapshot, Upload};
@@ -72,9 +72,10 @@ pub fn check(upload: &Upload) -> anyhow::Result<()> {
     encryption::encrypt(&upload.recipients, &[]).map(drop)
 }
 
-/// Returns the bucket, and the prefix of its keys.
+/// Returns the bucket and the prefix of its keys, on the assumption that the URL's path begins with the bucket.
 fn locate(upload: &Upload) -> anyhow::Result<(rusty_s3::Bucket, String)> {
-    const FORM: &str = "write the URL as https://HOST/BUCKET or https://HOST/BUCKET/PREFIX";
+    const FORM: &str =
+        "write the URL as https://HOST/BUCKET, https://HOST/BUCKET/PREFIX or https://BUCKET.HOST/PREFIX";
     let mut url =
         Url::parse(&upload.url).ok().filter(|url| ["http", "https"].contains(&url.scheme())).context(FORM)?;
     ensure!(url.username().is_empty() && url.password().is_none(), "the URL must not contain credentials");
@@ -87,11 +88,10 @@ fn locate(upload: &Upload) -> anyhow::Result<(rusty_s3::Bucket, String)> {
     let mut parts = path.split('/').filter(|part| !part.is_empty());
     let name = parts.next().context(FORM)?.to_owned();
     let region = match url.host_str().unwrap_or_default().split('.').collect::<Vec<_>>()[..] {
-        [_, .., "s3", _, "amazonaws", "com"] | [_, .., "s3", "amazonaws", "com"] => {
-            bail!("the bucket belongs in the path, not in the host name: {FORM}")
-        }
         _ if !upload.region.is_empty() => upload.region.clone(),
-        ["s3", .., region, "amazonaws", "com"] => region.to_owned(),
+        ["s3", .., region, "amazonaws", "com"]
+        | [.., "s3", region, "amazonaws", "com"]
+        | [.., "s3", "dualstack", region, "amazonaws", "com"] => region.to_owned(),
         // Most other servers accept this region.
         _ => "us-east-1".to_owned(),
     };
@@ -100,6 +100,14 @@ fn locate(upload: &Upload) -> anyhow::Result<(rusty_s3::Bucket, String)> {
         rusty_s3::Bucket::new(url, UrlStyle::Path, name, region)?,
         parts.map(|part| format!("{part}/")).collect(),
     ))
+}
+
+/// The bucket that the first label of the host name would name, at the same server.
+fn in_host_name(signer: &rusty_s3::Bucket) -> Option<rusty_s3::Bucket> {
+    let (name, host) = signer.base_url().domain()?.split_once('.')?;
+    let mut endpoint = signer.base_url().join("/").ok()?;
+    endpoint.set_host(Some(host)).ok()?;
+    rusty_s3::Bucket::new(endpoint, UrlStyle::VirtualHost, name.to_owned(), signer.region().to_owned()).ok()
 }
 
 /// The objects of one cluster.
@@ -170,11 +178,26 @@ impl Bucket {
         Ok(kept.into_iter().collect())
     }
 
+    /// A URL does not show whether its bucket is in the path or in the host name. Objects have the same URLs in both cases,
+    /// but listings do not, so the second reading is tried if the first fails.
     async fn list(&self) -> anyhow::Result<BTreeSet<StoredSnapshot>> {
+        let error = match self.list_in(&self.signer, &self.prefix).await {
+            Ok(snapshots) => return Ok(snapshots),
+            Err(error) => error,
+        };
+        let Some(signer) = in_host_name(&self.signer) else { return Err(error) };
+        self.list_in(&signer, &format!("{}/{}", self.signer.name(), self.prefix)).await.or(Err(error))
+    }
+
+    async fn list_in(
+        &self,
+        signer: &rusty_s3::Bucket,
+        prefix: &str,
+    ) -> anyhow::Result<BTreeSet<StoredSnapshot>> {
         let (mut snapshots, mut token) = (BTreeSet::new(), None);
         for _ in 0..PAGES_MAX {
-            let mut action = self.signer.list_objects_v2(Some(&self.credentials));
-            action.with_prefix(format!("{}{}", self.prefix, names::PREFIX));
+            let mut action = signer.list_objects_v2(Some(&self.credentials));
+            action.with_prefix(format!("{prefix}{}", names::PREFIX));
             if let Some(token) = token.take() {
                 action.with_continuation_token(token);
             }
@@ -182,11 +205,7 @@ impl Bucket {
             let page = ListObjectsV2::parse_response(&body).context("cannot parse the list of objects")?;
             snapshots.extend(page.contents.iter().filter_map(|object| {
                 let key = percent_decode_str(&object.key).decode_utf8_lossy();
-                names::parse(
-                    key.strip_prefix(&self.prefix)?,
-                    names::ENCRYPTED,
-                    object.size.unwrap_or_default(),
-                )
+                names::parse(key.strip_prefix(prefix)?, names::ENCRYPTED, object.size.unwrap_or_default())
             }));
             token = page.next_continuation_token.filter(|token| !token.is_empty());
             if token.is_none() {
@@ -222,4 +241,24 @@ async fn send(request: RequestBuilder) -> anyhow::Result<(bool, String)> {
     };
     ensure!(status.is_success(), "the server responded with status {status}{details}{advice}");
     Ok((has_etag, body))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Upload, in_host_name, locate};
+
+    #[test]
+    fn aws_region_is_found_wherever_the_bucket_is() {
+        for (url, region) in [
+            ("https://s3.eu-west-1.amazonaws.com/bucket", "eu-west-1"),
+            ("https://my.bucket.s3.eu-west-1.amazonaws.com/prefix", "eu-west-1"),
+            ("https://bucket.s3.dualstack.eu-west-1.amazonaws.com/prefix", "eu-west-1"),
+            ("https://bucket.s3.amazonaws.com/prefix", "us-east-1"),
+        ] {
+            let (bucket, _) = locate(&Upload { url: url.to_owned(), ..Upload::default() }).unwrap();
+            assert_eq!(bucket.region(), region, "{url}");
+            // Both readings must send the credentials to the same server.
+            assert_eq!(in_host_name(&bucket).unwrap().base_url(), &bucket.base_url().join("/").unwrap());
+        }
+    }
 }
