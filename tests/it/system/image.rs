@@ -344,6 +344,23 @@ fn directories_and_variables_of_the_consul_image_are_supported() {
 }
 
 #[test]
+fn variables_with_flags_apply_as_in_the_consul_image_or_get_a_warning() {
+    let options = [
+        "--env=CONSUL_BIND=-bind=127.0.0.9",
+        "--env=CONSUL_BIND_INTERFACE=eth9",
+        "--env=CONSUL_CLIENT=127.0.0.1",
+        "--env=CONSUL_UID=1000",
+    ];
+    let agent = start("flags", &options, &["agent", "-server", "-bootstrap"]);
+    let own = address(&agent, "bridge");
+    let found = eventually(TIMEOUT, "the agent responds", || get(&own, "/v1/agent/self"));
+    assert_eq!(found["Member"]["Addr"], "127.0.0.9");
+    for warning in ["CONSUL_CLIENT is ignored, because", "CONSUL_UID has no effect"] {
+        assert!(logs(&agent).contains(warning), "{}", logs(&agent));
+    }
+}
+
+#[test]
 fn volume_with_existing_state_is_preferred_to_an_empty_consul_volume() {
     let [old, new] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let (old_mount, new_mount) = (mount(old.path(), "/data"), mount(new.path(), "/consul/data"));

@@ -81,8 +81,15 @@ impl ConsulImage {
         if !has_data_flag {
             self.choose_data_dir(previous_data.unwrap_or_else(|| OWN_DATA.into()), &mut merged)?;
         }
-        merged.bind_addr = interface_address("CONSUL_BIND_INTERFACE")?.or(merged.bind_addr);
-        merged.client_addr = interface_address("CONSUL_CLIENT_INTERFACE")?.or(merged.client_addr);
+        merged.bind_addr = address("CONSUL_BIND", "bind", &mut merged.warnings)?.or(merged.bind_addr);
+        merged.client_addr = address("CONSUL_CLIENT", "client", &mut merged.warnings)?.or(merged.client_addr);
+        for name in ["CONSUL_UID", "CONSUL_GID"] {
+            if variable(name)?.is_some() {
+                let advice =
+                    "choose the agent's user with `docker run --user`, or with `user:` in a Compose file";
+                merged.warnings.push(format!("{name} has no effect: {advice}"));
+            }
+        }
         Ok(merged)
     }
 
@@ -183,6 +190,34 @@ fn variable(name: &str) -> anyhow::Result<Option<String>> {
     }
 }
 
+/// Returns the address for `-flag`. Consul's entrypoint adds the variable `name` to the command line, and otherwise
+/// derives the flag from `NAME_INTERFACE`.
+fn address(name: &str, flag: &str, warnings: &mut Vec<String>) -> anyhow::Result<Option<String>> {
+    if let Some(words) = variable(name)? {
+        if let Some(address) = flag_value(&words, flag) {
+            return Ok(Some(address.to_owned()));
+        }
+        warnings.push(format!(
+            "{name} is ignored, because it does not have the form `-{flag}=ADDRESS`. Pass other flags in the container's command"
+        ));
+    }
+    let address = interface_address(&format!("{name}_INTERFACE"))?;
+    // The entrypoint uses this name only internally, but it looks like a setting.
+    if address.is_none() && variable(&format!("{name}_ADDRESS"))?.is_some() {
+        warnings.push(format!(
+            "{name}_ADDRESS has no effect, as in Consul's image: set {name} to `-{flag}=ADDRESS`"
+        ));
+    }
+    Ok(address)
+}
+
+/// The value of `-flag`, if `words` consists of that flag alone.
+fn flag_value<'a>(words: &'a str, flag: &str) -> Option<&'a str> {
+    let rest = words.trim().strip_prefix('-')?.trim_start_matches('-').strip_prefix(flag)?;
+    let value = rest.strip_prefix(['=', ' '])?.trim_start();
+    (!value.is_empty() && !value.contains(char::is_whitespace)).then_some(value)
+}
+
 /// Returns the first IPv4 address of the interface named in the environment variable `name`.
 fn interface_address(name: &str) -> anyhow::Result<Option<String>> {
     let Some(interface) = variable(name)? else { return Ok(None) };
@@ -193,4 +228,19 @@ fn interface_address(name: &str) -> anyhow::Result<Option<String>> {
         ));
     };
     Ok(Some(address.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::flag_value;
+
+    #[test]
+    fn variable_must_hold_exactly_its_flag() {
+        for words in ["-bind=10.0.0.1", "--bind=10.0.0.1", " -bind  10.0.0.1 "] {
+            assert_eq!(flag_value(words, "bind"), Some("10.0.0.1"), "{words}");
+        }
+        for words in ["10.0.0.1", "-bind", "-bind=", "-binder=a", "-client=10.0.0.1", "-bind=10.0.0.1 -ui"] {
+            assert_eq!(flag_value(words, "bind"), None, "{words}");
+        }
+    }
 }
