@@ -136,7 +136,7 @@ pub(crate) struct Args {
     /// Also send the log to the machine's syslog daemon.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     syslog: Option<bool>,
-    /// Name of this node; the hostname by default.
+    /// Name of this node. By default it keeps its last name, and a new node takes the host name.
     #[arg(long)]
     node: Option<String>,
     /// UUID of this node.

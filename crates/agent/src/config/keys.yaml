@@ -44,7 +44,7 @@ groups:
     keys:
       - names: [node_name]
         type: string
-        unset: The host name
+        unset: The last name, or at first the host name
         meaning: The node's name, which must be unique in the cluster.
       - names: [node_id]
         type: string

@@ -25,6 +25,7 @@ mod image;
 mod keys;
 mod log;
 mod machine;
+pub(crate) mod node_name;
 mod paths;
 mod secure;
 mod settings;

@@ -31,6 +31,7 @@ use crate::sockets::Sockets;
 use crate::tasks::backups::BackupTask;
 use crate::tasks::leader::{AcmeTask, ApplicationsTask, CaSettings, CaTask};
 use crate::tasks::leadership::agent_leads;
+use crate::tasks::node_name::NodeNameTask;
 use crate::watches::{self, Watches};
 use crate::{Agent, Birth, data_dir, protection, tasks};
 
@@ -154,7 +155,7 @@ async fn build(mut settings: Settings, how: Birth, source: Arc<Source>) -> anyho
     Ok(agent)
 }
 
-/// Starts the tasks that maintain the cluster's CA, its ACME certificates and its snapshots.
+/// Starts the tasks that maintain the cluster's CA, its ACME certificates, its snapshots and the node's saved name.
 fn start_upkeep(
     settings: &Settings,
     agent: &AgentHandle,
@@ -175,6 +176,11 @@ fn start_upkeep(
     spawner.start_cancellable("ACME", acme.run(leading.clone()));
     let applications = ApplicationsTask { replica: replica.clone(), consensus: consensus.clone() };
     spawner.start_cancellable("applications", applications.run(leading.clone()));
+    if let Some(data_dir) = settings.data_dir.clone() {
+        let (name, node_id) = (settings.node_name.clone(), agent.identity.node_id.clone());
+        let task = NodeNameTask { name, node_id, data_dir, replica: replica.clone() };
+        spawner.start_cancellable("node name", task.run());
+    }
     let directory = settings.data_dir.as_ref().map(|path| path.join(corediscover_backup::directory::NAME));
     let backups = BackupTask {
         node: settings.node_name.clone(),

@@ -11,6 +11,7 @@ mod gossip_port;
 mod history;
 pub mod leader;
 pub(crate) mod leadership;
+pub(crate) mod node_name;
 pub(crate) mod orders;
 mod remote_exec;
 pub(crate) mod scheduler;

@@ -22,6 +22,7 @@ use self::servers::{bootstrap_settings, is_named, replace_after, replace_mode};
 use crate::config::addresses::Addresses;
 use crate::config::fragment::Fragment;
 use crate::config::machine::{HttpAddress, ip};
+use crate::config::node_name::default_name;
 use crate::config::tls::{Tls, TlsContext};
 use crate::config::wan::Wan;
 use crate::config::{Acl, CheckPolicy, Connect, Definition, Encrypt, HttpRules, WatchDefinition};
@@ -235,7 +236,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Validates a merged configuration. `hostname` is the default for the node's name.
+    /// Validates a merged configuration. `hostname` is the node's name, unless one is configured or saved.
     ///
     /// # Errors
     /// Fails if a setting is invalid. Errors use Consul's wording and add a hint.
@@ -263,7 +264,10 @@ impl Settings {
         if fragment.node_meta.len() > NODE_META_PAIRS_MAX {
             bail!("node_meta cannot contain more than {NODE_META_PAIRS_MAX} key/value pairs");
         }
-        let node_name = fragment.node_name.unwrap_or_else(|| hostname.to_owned());
+        let node_name = match fragment.node_name {
+            Some(name) => name,
+            None => default_name(data_dir.as_deref(), hostname, &mut warnings)?,
+        };
         check_node_name(&node_name, &mut warnings)?;
         let domain = zone(fragment.domain.as_deref().unwrap_or("consul"))?;
         let alt_domain =
