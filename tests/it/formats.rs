@@ -38,7 +38,7 @@ enum Kind {
 
 /// All files that an agent stores, as paths in the data directory, where `*` matches any name. Archived Raft
 /// directories contain the same files as `raft`.
-const FILES: [(&str, Kind); 21] = [
+const FILES: [(&str, Kind); 22] = [
     ("agent.lock", Kind::Plain),
     ("protection", Kind::Plain),
     ("acl.json", Kind::Json),
@@ -46,6 +46,7 @@ const FILES: [(&str, Kind); 21] = [
     ("machine-tokens.json", Kind::Json),
     ("tokens/*", Kind::Plain),
     ("incarnation", Kind::Plain),
+    ("node-name", Kind::Plain),
     ("address.json", Kind::Json),
     ("gossip-birth.json", Kind::Json),
     ("keyring.json", Kind::Json),
