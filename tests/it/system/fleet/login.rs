@@ -299,6 +299,8 @@ fn key_that_has_logged_in_is_the_first_signer_and_signs_units() {
     cluster.fleet(&two_keys, "up --scheduler");
     let installed = parse_file(&cluster.on_machine("cat /etc/corediscover/allowed_signers")).unwrap();
     assert_eq!(installed, std::slice::from_ref(&cluster.login));
+    // systemd would create the executor's state directory, by which `fleet` recognises the scheduler.
+    cluster.on_machine("mkdir -p /var/lib/corediscover-scheduler");
     cluster.allow(&[&cluster.login, &cluster.unrelated]);
     for (number, setup) in [&two_keys, &own_agent, own_file].into_iter().enumerate() {
         assert_eq!(cluster.signer_of(setup, &format!("{number}.service")), cluster.login.key(), "{setup}");
