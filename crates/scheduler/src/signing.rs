@@ -22,6 +22,8 @@ pub struct SigningKey {
     pub public: Signer,
     /// `None` if only the SSH agent has the key.
     private_file: Option<PathBuf>,
+    /// The socket of the SSH agent that has the key; `None` for the agent that `SSH_AUTH_SOCK` names.
+    agent: Option<PathBuf>,
 }
 
 impl SigningKey {
@@ -30,8 +32,8 @@ impl SigningKey {
         let (public, private_file) = match read_text(path)?.parse::<Signer>() {
             Err(SignerError::Private) => {
                 let beside = read_text(&path.with_added_extension("pub"));
-                let line =
-                    beside.or_else(|_| ssh_keygen(&["-y".as_ref(), "-f".as_ref(), path.as_os_str()]))?;
+                let line = beside
+                    .or_else(|_| ssh_keygen(&["-y".as_ref(), "-f".as_ref(), path.as_os_str()], None))?;
                 (line.parse(), Some(path.to_owned()))
             }
             parsed => {
@@ -41,16 +43,27 @@ impl SigningKey {
         Ok(Self {
             public: public.with_context(|| format!("cannot sign with {}", path.display()))?,
             private_file,
+            agent: None,
         })
     }
 
     /// The keys of the SSH agent; none if there is no agent.
     pub fn in_agent() -> Vec<Self> {
+        Self::in_agent_at(None)
+    }
+
+    /// A key that the SSH agent at `socket` has. `None` selects the agent that `SSH_AUTH_SOCK` names.
+    pub(crate) fn of_agent(public: Signer, socket: Option<&Path>) -> Self {
+        Self { public, private_file: None, agent: socket.map(Path::to_owned) }
+    }
+
+    /// Like [`Self::in_agent`], for the agent at `socket`.
+    pub(crate) fn in_agent_at(socket: Option<&Path>) -> Vec<Self> {
         let listed =
-            Command::new("ssh-add").arg("-L").output().map(|output| output.stdout).unwrap_or_default();
+            openssh("ssh-add", socket).arg("-L").output().map(|output| output.stdout).unwrap_or_default();
         let keys =
             String::from_utf8_lossy(&listed).lines().filter_map(|line| line.parse().ok()).collect::<Vec<_>>();
-        keys.into_iter().map(|public| Self { public, private_file: None }).collect()
+        keys.into_iter().map(|public| Self::of_agent(public, socket)).collect()
     }
 
     /// Signs all units in one call, so that a passphrase is needed only once.
@@ -79,7 +92,7 @@ impl SigningKey {
         let files: Vec<PathBuf> = files.collect::<Result<_, _>>()?;
         let mut words = ["-Y", "sign", "-q", "-n", NAMESPACE, "-f"].map(OsStr::new).to_vec();
         words.extend(std::iter::once(&key).chain(&files).map(|path| path.as_os_str()));
-        ssh_keygen(&words)?;
+        ssh_keygen(&words, self.agent.as_deref())?;
         for (unit, file) in units.iter_mut().zip(files) {
             unit.signature = read_text(&file.with_extension("sig"))?;
         }
@@ -108,11 +121,20 @@ pub fn signing_keys(unit: &SignedUnit, cluster: &str) -> Result<Vec<Vec<u8>>, St
     std::iter::once(unit).chain(&original).map(verify).collect()
 }
 
-fn ssh_keygen(words: &[&OsStr]) -> anyhow::Result<String> {
+/// One of OpenSSH's programs, which uses the SSH agent at this socket.
+fn openssh(program: &str, agent: Option<&Path>) -> Command {
+    let mut command = Command::new(program);
+    command.envs(agent.map(|socket| ("SSH_AUTH_SOCK", socket)));
+    command
+}
+
+fn ssh_keygen(words: &[&OsStr], agent: Option<&Path>) -> anyhow::Result<String> {
     let advice = "signing needs OpenSSH 8.2 or later, and a key that is in the SSH agent or whose file only you can read";
     let output =
-        Command::new("ssh-keygen").args(words).stdin(Stdio::inherit()).stderr(Stdio::inherit()).output();
-    let output = output.context("cannot run ssh-keygen").hint(advice)?;
+        openssh("ssh-keygen", agent).args(words).stdin(Stdio::inherit()).stderr(Stdio::inherit()).output();
+    let output = output
+        .context("cannot run ssh-keygen, which signs units")
+        .hint("install OpenSSH's client (the package openssh-client or openssh-clients)")?;
     if !output.status.success() {
         return Err(fault("ssh-keygen cannot use the signing key", advice));
     }

@@ -69,7 +69,7 @@ fn deploy_as_documented(workstation: &Workstation, machines: &[Machine], ca: &Pe
         import_busybox(machine, "nginx:1.27", &["ENV VERSION=1.27", SERVER]);
     }
     for line in [up, apply] {
-        workstation.run(&format!("{} {}", adapt(&line), ca.flags().join(" ")));
+        workstation.run(&format!("{} --acme-email ops@example.test {}", adapt(&line), ca.flags().join(" ")));
     }
     machines[0].shell_until("corediscover acme status --json", &|report| report.contains("ops@example.test"));
     workstation.write("compose.yaml", &adapt(&manual::block("The first deployment", "yaml")));

@@ -16,6 +16,7 @@ fn spec_file_passes_its_settings_to_the_proxy() {
     for (flags, fix) in [
         ("--acme-domain example.com", "add --proxy"),
         ("--proxy --acme-email ops@example.com", "add --acme-domain"),
+        ("--proxy --acme-domain shop.org --acme-email ops@example.com", "reserved for examples"),
         ("--proxy --acme-domain '*.example.com'", "omit `*.`"),
     ] {
         let (code, _, errors) = run(&format!("corediscover units --out refused {flags}"));

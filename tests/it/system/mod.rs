@@ -15,6 +15,7 @@ pub(crate) mod image;
 mod image_compose;
 pub(crate) mod judges;
 mod linearizability;
+mod node_name;
 mod odd_dns_servers;
 mod resolved;
 mod ui;

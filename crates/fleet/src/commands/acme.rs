@@ -36,6 +36,7 @@ pub(super) fn preview(
 ) -> anyhow::Result<()> {
     let current = request(fleet, &SettingsChange::default())?.settings;
     change.clone().prepare(&current).map_err(anyhow::Error::msg)?;
+    change.check_contact(&current).map_err(anyhow::Error::msg)?;
     output.data(&format!("After this change: {}\n", acme_summary(&current.with(change))))
 }
 

@@ -82,7 +82,14 @@ fn apply_settings(
             }
             let survey = &machine.survey;
             let name = if state.named_by_id { &survey.machine_id } else { &survey.hostname };
-            Ok(Agent { name: name.clone(), api: api(&state.now), state, new })
+            // A member keeps its node name when its host name changes.
+            let status = machine.permitted_status().unwrap_or_default();
+            Ok(Agent {
+                name: status["node"].as_str().unwrap_or(name).to_owned(),
+                api: api(&state.now),
+                state,
+                new,
+            })
         },
         |_| None,
         output,

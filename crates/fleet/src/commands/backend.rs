@@ -3,10 +3,12 @@
 use corediscover_host::console::Console;
 use corediscover_host::hint::fault;
 use corediscover_scheduler::operations::cluster::Cluster;
+use corediscover_scheduler::operations::signers::KeyFiles;
 use corediscover_scheduler::operations::transport::AgentTransport;
 
 use super::connected::Fleet;
 use super::machines::MachineOptions;
+use super::scheduled::signers::operator_keys;
 
 /// The means by which a command reaches the units.
 pub(super) enum Backend {
@@ -28,6 +30,14 @@ impl Backend {
             ));
         }
         Ok(Self::Ssh { fleet, has_scheduler })
+    }
+
+    /// The operator's keys for signing units.
+    pub(super) fn keys(&self, options: &MachineOptions) -> KeyFiles {
+        match self {
+            Self::Agent(_) => options.key_files(),
+            Self::Ssh { fleet, .. } => operator_keys(options, &fleet.machines),
+        }
     }
 
     pub(super) fn mode(&mut self) -> Mode<'_> {

@@ -126,7 +126,7 @@ impl MachineOptions {
     pub(super) fn key_files(&self) -> KeyFiles {
         let candidates =
             self.identity.iter().cloned().chain(usual_keys()).filter(|path| path.is_file()).collect();
-        KeyFiles { given: self.signing_key.clone(), candidates }
+        KeyFiles { given: self.signing_key.clone(), candidates, ..KeyFiles::default() }
     }
 
     /// Returns the machines that the flags select.

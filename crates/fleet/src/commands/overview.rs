@@ -46,7 +46,9 @@ pub(super) fn status(fleet: &mut Fleet, as_json: bool, output: &mut dyn Console)
         output.data(&format!("{document:#}\n"))?;
     } else if !statuses.is_empty() {
         output.data(&overview(&cluster, &instances)?)?;
-        let known: Vec<String> = fleet.machines.iter().map(|machine| machine.survey.node_name()).collect();
+        let mut known: Vec<String> =
+            fleet.machines.iter().map(|machine| machine.survey.node_name()).collect();
+        known.extend(statuses.iter().filter_map(|status| status["node"].as_str().map(str::to_owned)));
         let others: Vec<&str> = members(&cluster)
             .filter(|member| member["status"] == "alive")
             .filter_map(|member| member["name"].as_str())

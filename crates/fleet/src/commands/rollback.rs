@@ -14,5 +14,6 @@ pub fn run(
     output: &mut dyn Console,
 ) -> anyhow::Result<u8> {
     let mut backend = Backend::open(machines, output)?;
-    rollback::run(&backend.cluster()?, &machines.key_files(), &whole_names(units), options, output)
+    let keys = backend.keys(machines);
+    rollback::run(&backend.cluster()?, &keys, &whole_names(units), options, output)
 }

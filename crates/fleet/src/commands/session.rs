@@ -84,7 +84,7 @@ impl<'a> Session<'a> {
     }
 
     pub fn key_files(&self) -> KeyFiles {
-        self.options.key_files()
+        super::scheduled::signers::operator_keys(self.options, self.machines())
     }
 
     /// The keys that may sign units. They are read from a machine's disk, because the scheduler's table is not trusted.

@@ -1,6 +1,6 @@
 //! The ACME settings of a spec. The proxy's unit passes them to the cluster.
 
-use corediscover_catalog::acme::{Directory, Email, HostName, SettingsChange};
+use corediscover_catalog::acme::{Directory, Email, HostName, Settings, SettingsChange};
 
 use super::yaml::quoted;
 
@@ -19,6 +19,8 @@ pub enum AcmeOptionsError {
     NoDomain,
     #[error("only the proxy uses ACME certificates: add --proxy (or `proxy: true` in the spec file)")]
     NoProxy,
+    #[error("{0}")]
+    Contact(String),
 }
 
 impl AcmeOptions {
@@ -36,7 +38,9 @@ impl AcmeOptions {
         match (self.domains.is_empty(), has_proxy) {
             (true, _) if *self != Self::default() => Err(AcmeOptionsError::NoDomain),
             (false, false) => Err(AcmeOptionsError::NoProxy),
-            _ => Ok(()),
+            _ => SettingsChange::from(self.clone())
+                .check_contact(&Settings::default())
+                .map_err(AcmeOptionsError::Contact),
         }
     }
 

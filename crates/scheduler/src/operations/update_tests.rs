@@ -140,7 +140,7 @@ impl Fixture {
             .arg(&path)
             .status()
             .unwrap();
-        let keys = KeyFiles { given: Some(path), candidates: Vec::new() };
+        let keys = KeyFiles { given: Some(path), ..KeyFiles::default() };
         let mut machines = Machines::default();
         machines.catalog.apply(1, &Command::Protocol { number: protocol::CURRENT });
         for node in NODES {

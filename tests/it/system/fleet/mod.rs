@@ -13,6 +13,7 @@ mod machine;
 mod manual;
 mod openssh;
 mod reach;
+mod renamed;
 mod rights;
 mod secure;
 mod terminal;

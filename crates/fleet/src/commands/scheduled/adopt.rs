@@ -51,7 +51,12 @@ pub fn run(
     let files: Vec<&SignedUnit> = submissions.iter().map(|submission| &*submission.unit).collect();
     check_extended_rules(&cluster, &submissions)?;
     before_submission(&cluster, &overview, &files, output)?;
-    sign(&machines.key_files(), &overview, submissions.iter_mut(), output)?;
+    sign(
+        &super::signers::operator_keys(machines, &fleet.machines),
+        &overview,
+        submissions.iter_mut(),
+        output,
+    )?;
     cluster
         .change(submissions.iter().map(|submission| Change::Put(Box::new(submission.clone()))).collect())?;
     // The executors remove the files of the units that they take over.

@@ -12,6 +12,7 @@ use corediscover_scheduler::operations::attach::Workstation;
 use corediscover_scheduler::operations::cluster::Cluster;
 use corediscover_scheduler::operations::control::{self, Operation};
 use corediscover_scheduler::operations::deploy::{self, Options, RequestedUnit};
+use corediscover_scheduler::operations::signers::KeyFiles;
 
 use self::files::{note_warnings, read_unit, whole_names};
 use super::backend::{Backend, Mode};
@@ -31,8 +32,9 @@ pub fn submit(
     note_warnings(&requested, output);
     let options = Options { desired: Phase::Inactive, replace, stop_first: false, wait: None };
     let mut backend = Backend::open(machines, output)?;
+    let keys = backend.keys(machines);
     match backend.mode() {
-        Mode::Scheduler(cluster) => schedule(&cluster, machines, requested, &options, output),
+        Mode::Scheduler(cluster) => schedule(&cluster, &keys, requested, &options, output),
         Mode::Ssh(fleet) => over_ssh::submit(fleet, requested, replace, output),
     }
 }
@@ -46,7 +48,9 @@ pub fn load(
 ) -> anyhow::Result<u8> {
     let options = Options { desired: Phase::Loaded, replace, stop_first: false, wait };
     note_warnings(&requested, output);
-    schedule(&Backend::open(machines, output)?.cluster()?, machines, requested, &options, output)
+    let mut backend = Backend::open(machines, output)?;
+    let keys = backend.keys(machines);
+    schedule(&backend.cluster()?, &keys, requested, &options, output)
 }
 
 pub fn start(
@@ -61,21 +65,22 @@ pub fn start(
     note_warnings(&requested, output);
     let mut backend = Backend::open(machines, output)?;
     super::exposure::note_units(&mut backend, &requested, output)?;
+    let keys = backend.keys(machines);
     match backend.mode() {
-        Mode::Scheduler(cluster) => schedule(&cluster, machines, requested, &options, output),
+        Mode::Scheduler(cluster) => schedule(&cluster, &keys, requested, &options, output),
         Mode::Ssh(fleet) => over_ssh::start(fleet, requested, &options, output),
     }
 }
 
 fn schedule(
     cluster: &Cluster<'_>,
-    machines: &MachineOptions,
+    keys: &KeyFiles,
     mut requested: Vec<RequestedUnit>,
     options: &Options,
     output: &mut dyn Console,
 ) -> anyhow::Result<u8> {
     Workstation::from_environment().attach(cluster, &mut requested, options.replace, output)?;
-    deploy::run(cluster, &machines.key_files(), requested, options, output)
+    deploy::run(cluster, keys, requested, options, output)
 }
 
 pub fn control(

@@ -194,6 +194,11 @@ fn defer_proxies(
 /// Refuses ACME settings that could have no effect.
 fn check_acme(options: &Options, facts: &[Facts]) -> anyhow::Result<()> {
     let is_new = options.restore.is_none() && facts.iter().all(|facts| facts.unit.is_none());
+    // An existing or restored cluster may have another CA, so its agents decide.
+    if is_new || options.acme.directory.is_some() {
+        let contact = options.acme.check_contact(&corediscover_catalog::acme::Settings::default());
+        contact.map_err(|reason| anyhow::anyhow!("nothing was changed: {reason}"))?;
+    }
     if options.acme.is_empty() {
         Ok(())
     } else if !options.proxy && !facts.iter().any(Facts::has_proxy) {

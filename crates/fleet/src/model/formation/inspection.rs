@@ -52,6 +52,7 @@ pub const SCRIPT: &str = probe::script! {
     // The cluster, according to the data directory and the running agent.
     shell("data=/var/lib/private/corediscover; [ -d $data ] || data=/var/lib/corediscover"),
     text("bootstrap", "cat $data/gossip-birth.json 2>/dev/null"),
+    text("node-name", "cat $data/node-name 2>/dev/null"),
     text("peers", "cat $data/peers.json 2>/dev/null"),
     text("members", "/opt/bin/corediscover members --json 2>/dev/null"),
 
@@ -132,6 +133,10 @@ impl Facts {
         // A damaged file counts as empty, as it does for the agent.
         let [bootstrap, peers, members] = ["bootstrap", "peers", "members"]
             .map(|name| serde_json::from_str::<Value>(&report.text(name)).unwrap_or_default());
+        // A member keeps its node name when its host name changes.
+        if let Some(name) = report.text("node-name").lines().find(|line| !line.is_empty()) {
+            name.clone_into(&mut self.hostname);
+        }
         self.cluster = gossiped_cluster(&members, &self.hostname).or_else(|| saved_cluster(&bootstrap));
         self.remembers = elements(&peers["data"]).filter_map(ip_of).collect();
         self.members = elements(&members).filter_map(live_member).collect();

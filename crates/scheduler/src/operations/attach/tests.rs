@@ -113,7 +113,7 @@ impl Fixture {
         };
         let mut units: Vec<_> = names.split(' ').map(unit).collect();
         let (cluster, mut output) = (Cluster::new(self), Transcript(String::new()));
-        let keys = KeyFiles { given: Some(self.path("key")), candidates: Vec::new() };
+        let keys = KeyFiles { given: Some(self.path("key")), ..KeyFiles::default() };
         let options = Options { desired: Phase::Inactive, replace, stop_first: false, wait: None };
         let result = Workstation::new(|name| {
             ["HOME", "PATH", "XDG_RUNTIME_DIR"].contains(&name).then(|| self.path(""))

@@ -79,7 +79,7 @@ impl Connection for MemoryConnection<'_> {
     }
 
     fn key_files(&self) -> KeyFiles {
-        KeyFiles { given: Some(self.terminal.cluster.key_file()), candidates: Vec::new() }
+        KeyFiles { given: Some(self.terminal.cluster.key_file()), ..KeyFiles::default() }
     }
 
     fn signers(&self) -> anyhow::Result<Vec<Signer>> {
