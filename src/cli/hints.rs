@@ -65,9 +65,7 @@ impl Selection {
         let alias = (root.subcommand_name() == Some("fleet")).then_some(("user", "ssh_user"));
         for (id, name) in FLAGS.map(|id| (id, id)).into_iter().chain(alias).filter(|(id, _)| is_given(id)) {
             let values = matches.get_raw(id).into_iter().flatten();
-            let flag =
-                |value: Cow<'_, str>| Flag { name: name.replace('_', "-"), value: Some(value.into_owned()) };
-            flags.extend(values.map(|value| flag(value.to_string_lossy())));
+            flags.extend(values.map(|value| Flag::new(&name.replace('_', "-"), value.to_string_lossy().into_owned())));
         }
         flags.extend(is_given(VAGRANT).then(|| Flag { name: VAGRANT.to_owned(), value: None }));
         let mut selection = Self { flags, implied: None };
