@@ -7,8 +7,8 @@ use super::{Address, Client, ClientError, Query};
 /// The chunks of a streaming response.
 #[derive(Debug)]
 pub struct Parts {
-    response: reqwest::Response,
-    address: Address,
+    pub(super) response: reqwest::Response,
+    pub(super) address: Address,
 }
 
 impl Parts {
