@@ -52,6 +52,7 @@ const ONE_DASH_COMMANDS: &[&str] = &[
     "scheduler",
     "services",
     "tls",
+    "ui",
     "ui-token",
     "validate",
 ];
@@ -63,9 +64,21 @@ const NAMED_COMMANDS: [(&str, &str); 3] =
 /// Commands whose trailing arguments are a child command, which must be passed on unchanged. Each entry lists
 /// the command's flags that take no value, which are needed to find where the child command starts.
 const RUNNING_COMMANDS: &[(&str, &[&str])] = &[
-    ("exec", &["shell", "stale", "verbose"]),
-    ("lock", &["child-exit-code", "end-with-parent", "guard", "pass-stdin", "shell", "stale", "verbose"]),
-    ("watch", &["shell", "stale"]),
+    ("exec", &["accept-new", "shell", "stale", "verbose"]),
+    (
+        "lock",
+        &[
+            "accept-new",
+            "child-exit-code",
+            "end-with-parent",
+            "guard",
+            "pass-stdin",
+            "shell",
+            "stale",
+            "verbose",
+        ],
+    ),
+    ("watch", &["accept-new", "shell", "stale"]),
 ];
 
 /// Whether the binary was invoked as `consul`.

@@ -1,16 +1,20 @@
 //! Flags and environment variables that select the agent to connect to, as in Consul.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::builder::{StringValueParser, TypedValueParser as _, ValueParser};
+use clap::parser::ValueSource;
 use corediscover_base::secret::Secret;
 use corediscover_catalog::acl::MachineToken;
 use corediscover_client::{Address, Client, ClientError, Reply};
-use corediscover_host::hint::{HINT_PREFIX, WithHint as _, advise, split_answer};
+use corediscover_host::hint::{HINT_PREFIX, WithHint as _, advise, fault, split_answer};
+use corediscover_tunnel::agent::{AgentTunnel, Destination};
 
 use super::arguments::path_or_nothing;
+use super::remote::{self, RemoteArgs};
 use super::tls_options::TlsArgs;
-use super::{Output, block_on, token};
+use super::{Output, Usage, block_on, token};
 
 /// Default address of the agent.
 pub(super) const USUAL_ADDRESS: &str = "127.0.0.1:8500";
@@ -26,9 +30,68 @@ const SUDO_ADVICE: &str =
 /// The permissions that are needed to see the instances of a service.
 pub(super) const READ_INSTANCES: &str = "`service:read` and `node:read`";
 
+/// The flags that describe a direct connection to an agent.
+const DIRECT_FLAGS: [&str; 6] =
+    ["http_addr", "ca_file", "ca_path", "client_cert", "client_key", "tls_server_name"];
+
+/// Whether the running command has `--cluster`. Its errors are explained far from its flags.
+static OFFERS_CLUSTER: AtomicBool = AtomicBool::new(false);
+
+/// The connection flags of a command that works on its own machine, such as a daemon.
+pub(crate) type LocalConnectionArgs = ConnectionArgs<NoCluster>;
+
+/// The flags with which a command may select a cluster.
+pub(crate) trait ClusterFlags: clap::Args {
+    fn remote(&self) -> Option<&RemoteArgs>;
+}
+
+#[derive(clap::Args, Default)]
+pub(crate) struct NoCluster {}
+
+impl ClusterFlags for NoCluster {
+    fn remote(&self) -> Option<&RemoteArgs> {
+        None
+    }
+}
+
+impl ClusterFlags for RemoteArgs {
+    fn remote(&self) -> Option<&RemoteArgs> {
+        Some(self)
+    }
+}
+
+/// The first of [`DIRECT_FLAGS`] on the command line. clap's own conflicts would also count the variables.
+#[derive(Default)]
+struct DirectFlag(Option<&'static str>);
+
+impl clap::FromArgMatches for DirectFlag {
+    fn from_arg_matches(matches: &clap::ArgMatches) -> Result<Self, clap::Error> {
+        Ok(Self(
+            DIRECT_FLAGS.into_iter().find(|id| matches.value_source(id) == Some(ValueSource::CommandLine)),
+        ))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &clap::ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|found| *self = found)
+    }
+}
+
+impl clap::Args for DirectFlag {
+    fn augment_args(command: clap::Command) -> clap::Command {
+        command
+    }
+
+    fn augment_args_for_update(command: clap::Command) -> clap::Command {
+        command
+    }
+}
+
 /// Flags of every command that queries an agent. `Debug` is not derived because they may contain a token.
 #[derive(clap::Args, Default)]
-pub(crate) struct ConnectionArgs {
+pub(crate) struct ConnectionArgs<Cluster: ClusterFlags = RemoteArgs> {
+    // This field must be the first, because the others remove their values from clap's matches.
+    #[command(flatten)]
+    direct: DirectFlag,
     /// Address of the agent: `host:port`, `http://host:port`, `https://host:port` or `unix:///path`.
     #[arg(long, env = "CONSUL_HTTP_ADDR", default_value = USUAL_ADDRESS, value_parser = given_address())]
     pub(super) http_addr: String,
@@ -47,6 +110,8 @@ pub(crate) struct ConnectionArgs {
     /// Allow any server to respond, even with stale data.
     #[arg(long)]
     stale: bool,
+    #[command(flatten)]
+    cluster: Cluster,
 }
 
 /// Parses the agent's address. As in Consul, an empty value means the default, because a unit file may set
@@ -58,25 +123,110 @@ fn given_address() -> ValueParser {
 
 impl ConnectionArgs {
     /// The settings in the environment, for a command without these flags. The arguments take precedence.
-    pub(super) fn of_environment(address: Option<&str>, token_file: Option<PathBuf>) -> anyhow::Result<Self> {
-        let matches = <Self as clap::Args>::augment_args(clap::Command::new(super::NAME))
+    pub(super) fn of_environment(
+        address: Option<&str>,
+        token_file: Option<PathBuf>,
+    ) -> anyhow::Result<LocalConnectionArgs> {
+        let matches = <LocalConnectionArgs as clap::Args>::augment_args(clap::Command::new(super::NAME))
             .try_get_matches_from([super::NAME])?;
-        let found: Self = clap::FromArgMatches::from_arg_matches(&matches)?;
+        let found: LocalConnectionArgs = clap::FromArgMatches::from_arg_matches(&matches)?;
         let http_addr = address.map_or(found.http_addr, str::to_owned);
-        Ok(Self { http_addr, token_file: token_file.or(found.token_file), ..found })
+        Ok(LocalConnectionArgs { http_addr, token_file: token_file.or(found.token_file), ..found })
+    }
+
+    /// Makes one of our own commands use the cluster of the environment or, on a computer without an agent, the
+    /// remembered one. Consul's commands need a flag for that.
+    pub(super) fn imply_cluster(&self) -> anyhow::Result<()> {
+        if self.direct.0.is_none() && !self.cluster.has_selection() && remote::is_implied() {
+            let tunnel = remote::open(self.cluster.destination(self.given_token()?)?)?;
+            Output::standard().note(&format!("note: connected to {} over SSH", tunnel.machine));
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::local_client`], for a command that changes the agent itself, and so must not get an arbitrary one.
+    pub(super) fn one_agent_client(&self, command: &str) -> anyhow::Result<Client> {
+        self.require_one_machine(command)?;
+        self.local_client()
+    }
+
+    pub(super) fn require_one_machine(&self, command: &str) -> anyhow::Result<()> {
+        if let Some(destination) = self.destination()? {
+            let names = destination.machines.names();
+            if names.len() > 1 {
+                let error = fault(
+                    format!(
+                        "`{command}` acts on one machine, but several are selected: {}",
+                        names.join(", ")
+                    ),
+                    format!("select one with --machines HOST, or {}", remote::run_there(command)),
+                );
+                return Err(error.context(Usage("the machine is ambiguous")));
+            }
+            remote::open(destination)?;
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::local_client`], for a command that describes the agent itself. Names the machine that was chosen.
+    pub(super) fn named_agent_client(&self, output: &mut Output) -> anyhow::Result<Client> {
+        if let Some(tunnel) = self.tunnel()? {
+            output
+                .note(&format!("note: this is the agent of {}; --machines selects another", tunnel.machine));
+        }
+        self.local_client()
+    }
+
+    /// Sends a PUT request that changes the agent itself; `what` is the prefix of the error message.
+    pub(super) fn order(&self, command: &str, path: &str, what: &str) -> anyhow::Result<()> {
+        let client = self.one_agent_client(command)?;
+        let response = block_on(async { Ok(client.put(path, &[], "").await.and_then(Reply::accepted)) })?;
+        explain(response, what).map(drop)
+    }
+}
+
+impl<Cluster: ClusterFlags> ConnectionArgs<Cluster> {
+    /// The cluster that the flags select, unless its tunnel is open already.
+    fn destination(&self) -> anyhow::Result<Option<Destination>> {
+        let Some(flags) = self.cluster.remote().filter(|_| remote::tunnel().is_none()) else {
+            return Ok(None);
+        };
+        OFFERS_CLUSTER.store(true, Ordering::Relaxed);
+        if !flags.is_selected()? {
+            return Ok(None);
+        }
+        if let Some(id) = self.direct.0 {
+            let error = fault(
+                format!("--{} cannot be combined with --cluster or --machines", id.replace('_', "-")),
+                "remove it to reach the cluster over SSH, or remove the other flag to connect directly",
+            );
+            return Err(error.context(Usage("the cluster is ambiguous")));
+        }
+        flags.destination(self.given_token()?).map(Some)
+    }
+
+    fn tunnel(&self) -> anyhow::Result<Option<&'static AgentTunnel>> {
+        self.destination()?.map(remote::open).transpose()?;
+        Ok(remote::tunnel())
     }
 
     /// A client with the given token, or else with root's machine token.
     pub(super) fn client(&self) -> anyhow::Result<Client> {
-        token::or_root(self.client_with_given_token()?)
+        match self.tunnel()? {
+            Some(tunnel) if tunnel.given_token().is_empty() => self.client_with(tunnel.root_token.clone()),
+            Some(_) => self.client_with_given_token(),
+            None => token::or_root(self.client_with_given_token()?),
+        }
     }
 
     /// Like [`Self::client`], for a command that cannot be forwarded to another datacenter.
     pub(super) fn local_client(&self) -> anyhow::Result<Client> {
+        // The login may prompt for a passphrase, which must happen before a runtime's threads start.
+        self.tunnel()?;
         if let Some(name) = &self.datacenter
             && block_on(async { Ok(self.client()?.other_datacenters().await) })?.contains(name)
         {
-            return Err(corediscover_host::hint::fault(
+            return Err(fault(
                 "this command works only in the agent's own datacenter",
                 format!("omit -datacenter, or run the command on a machine of {name}"),
             ));
@@ -90,22 +240,29 @@ impl ConnectionArgs {
     }
 
     pub(super) fn client_with_given_token(&self) -> anyhow::Result<Client> {
-        let text = self.token.as_deref();
-        let file = self.token_file.as_deref().filter(|file| !token::flag_overrides(file, text));
-        Ok(self.client_with(token::read(file, text)?)?.with_token_file(file))
+        // The file may be a pipe, which can be read only once.
+        let token =
+            self.tunnel()?.map_or_else(|| self.given_token(), |tunnel| Ok(tunnel.given_token().clone()))?;
+        Ok(self.client_with(token)?.with_token_file(self.token_file()))
+    }
+
+    fn token_file(&self) -> Option<&Path> {
+        self.token_file.as_deref().filter(|file| !token::flag_overrides(file, self.token.as_deref()))
+    }
+
+    fn given_token(&self) -> anyhow::Result<Secret> {
+        token::read(self.token_file(), self.token.as_deref())
     }
 
     /// A client that sends `token`, whatever the flags and the environment specify.
     pub(super) fn client_with(&self, token: Secret) -> anyhow::Result<Client> {
-        let address: Address = self.http_addr.parse().hint("for example `-http-addr 127.0.0.1:8500`")?;
-        Ok(self.tls.client(address, token)?.with_datacenter(self.datacenter.as_deref()))
-    }
-
-    /// Sends a PUT request to the agent; `what` is the prefix of the error message.
-    pub(super) fn order(&self, path: &str, what: &str) -> anyhow::Result<()> {
-        let client = self.local_client()?;
-        let response = block_on(async { Ok(client.put(path, &[], "").await.and_then(Reply::accepted)) })?;
-        explain(response, what).map(drop)
+        let client = if let Some(tunnel) = self.tunnel()? {
+            tunnel.client(token)?
+        } else {
+            let address: Address = self.http_addr.parse().hint("for example `-http-addr 127.0.0.1:8500`")?;
+            self.tls.client(address, token)?
+        };
+        Ok(client.with_datacenter(self.datacenter.as_deref()))
     }
 
     /// Returns the query parameters common to all reads.
@@ -208,10 +365,17 @@ pub(super) fn explain_error(error: ClientError, what: &str) -> anyhow::Error {
                  --key-file). To skip verification, set CONSUL_HTTP_SSL_VERIFY=false",
         );
     }
+    if unreachable && remote::tunnel().is_some() {
+        return advise(error, "`corediscover fleet doctor` checks the machines");
+    }
     if unreachable {
         let advice = "start this machine's agent (`systemctl start corediscover-agent`, or `corediscover agent -dev` \
                 for a trial), or set the address of another agent with -http-addr or CONSUL_HTTP_ADDR";
-        return advise(error, advice);
+        let has_flags = OFFERS_CLUSTER.load(Ordering::Relaxed);
+        return advise(
+            error,
+            if has_flags { format!("{advice}; {}", remote::advice()) } else { advice.to_owned() },
+        );
     }
     error
 }

@@ -70,7 +70,7 @@ struct CapturePlan {
 }
 
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    let client = args.connection.local_client()?;
+    let client = args.connection.named_agent_client(output)?;
     let collection = match CapturePlan::new(&args) {
         Ok(collection) => collection,
         Err(error) => {

@@ -21,7 +21,7 @@ pub(crate) struct Args {
 type Sections = BTreeMap<String, BTreeMap<String, String>>;
 
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    let client = args.connection.local_client()?;
+    let client = args.connection.named_agent_client(output)?;
     let own = explain(block_on(async { Ok(client.agent_self().await) })?, "Error querying agent")?;
     let sections: Sections =
         serde_json::from_value(own["Stats"].clone()).context("cannot parse the agent's Stats")?;

@@ -24,7 +24,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         let text = format!("At least one address to join must be specified.\n\n{}", usage_of("join"));
         return Ok(output.refuse(text.trim_end()));
     }
-    let client = args.connection.local_client()?;
+    let client = args.connection.one_agent_client("join")?;
     let query: &[(&str, &str)] = if args.wan { &[("wan", "1")] } else { &[] };
     let mut joined = 0;
     let mut advice = None;

@@ -16,7 +16,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    leave::request(&args.connection.local_client()?, args.force, explain_error, output)?;
+    leave::request(&args.connection.one_agent_client("leave")?, args.force, explain_error, output)?;
     output.data("Graceful leave complete\n")?;
     Ok(EXIT_SUCCESS)
 }

@@ -37,7 +37,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     if let Some(mistake) = mistake {
         return Ok(output.refuse(mistake));
     }
-    let client = args.connection.local_client()?;
+    let client = args.connection.one_agent_client("maint")?;
     let text = block_on(async {
         let own = explain(client.agent_self().await, "Error querying Consul agent")?;
         let node = own["Config"]["NodeName"].as_str().context("the agent did not report its node name")?;

@@ -29,7 +29,7 @@ pub(crate) struct Args {
 
 /// Streams the log until a signal arrives or the agent closes the stream.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    let client = args.connection.local_client()?;
+    let client = args.connection.named_agent_client(output)?;
     let mut query = vec![("loglevel", args.log_level.as_str())];
     query.extend(args.log_json.then_some(("logjson", "true")));
     let what = if args.log_json { "Error starting JSON monitor" } else { "Error starting monitor" };

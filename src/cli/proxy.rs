@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 
 use super::acme_flags::ClusterAcmeFlags;
 use super::arguments::path_or_nothing;
-use super::connection::ConnectionArgs;
+use super::connection::LocalConnectionArgs;
 use super::{EXIT_SUCCESS, block_on, logging, settings_file, signals};
 
 /// Length of the random directory name. It is short because socket paths are limited in length.
@@ -30,7 +30,7 @@ const NAME_DIGITS: usize = 8;
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
-    connection: ConnectionArgs,
+    connection: LocalConnectionArgs,
     /// Serve `http://SERVICE.DOMAIN/` only for these domains [default: any domain].
     #[arg(long, value_name = "DOMAIN,…", value_delimiter = ',', env = "HAPROXY_DOMAIN", value_parser = domain_or_nothing)]
     domain: Vec<Option<Domain>>,

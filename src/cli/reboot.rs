@@ -17,7 +17,7 @@ use serde_json::Value;
 use tokio::time::sleep;
 
 use super::arguments::path_or_nothing;
-use super::connection::{ConnectionArgs, explain};
+use super::connection::{ConnectionArgs, LocalConnectionArgs, explain};
 use super::{EXIT_SUCCESS, Output, block_on, logging, settings_file};
 
 /// FleetLock path that requests permission to reboot.
@@ -54,7 +54,7 @@ enum RebootCommand {
 #[derive(clap::Args)]
 struct WatchArgs {
     #[command(flatten)]
-    connection: ConnectionArgs,
+    connection: LocalConnectionArgs,
     /// File that updates create to request a reboot.
     #[arg(long, value_name = "PATH", default_value = "/run/reboot-required")]
     file: PathBuf,

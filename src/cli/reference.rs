@@ -6,8 +6,9 @@ use clap::{Arg, Args, Command, CommandFactory as _};
 use expect_test::expect_file;
 
 use super::CommandLine;
-use super::connection::ConnectionArgs;
+use super::connection::LocalConnectionArgs;
 use super::help::GROUPS;
+use super::remote::RemoteArgs;
 use super::spec_args::SpecArgs;
 
 const MARKER: &str = "<!-- `make regenerate` writes the rest of this page. -->\n";
@@ -130,12 +131,18 @@ fn command_reference_is_current() {
         let links: Vec<String> = names.iter().map(|name| format!("[`{name}`](#{})", anchor(name))).collect();
         writeln!(page, "| {heading} | {} |", links.join(", ")).unwrap();
     }
-    let connection = SharedFlags::write::<ConnectionArgs>(&mut page, "Connection flags");
+    let connection = SharedFlags::write::<LocalConnectionArgs>(&mut page, "Connection flags");
+    let remote = SharedFlags::write::<RemoteArgs>(&mut page, "Cluster flags");
     let spec = SharedFlags::write::<SpecArgs>(&mut page, "Spec flags");
     for (heading, names) in GROUPS {
         writeln!(page, "\n## {heading}").unwrap();
         for name in *names {
-            write_command(&mut page, name, root.find_subcommand(name).unwrap(), &[&connection, &spec]);
+            write_command(
+                &mut page,
+                name,
+                root.find_subcommand(name).unwrap(),
+                &[&connection, &remote, &spec],
+            );
         }
     }
     file.assert_eq(&page);

@@ -11,7 +11,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    args.connection.order("/v1/agent/reload", "Error reloading")?;
+    args.connection.order("reload", "/v1/agent/reload", "Error reloading")?;
     output.data("Configuration reload triggered\n")?;
     Ok(EXIT_SUCCESS)
 }

@@ -53,6 +53,10 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         output.note("Node names must be specified as <node name>.<datacenter> with -wan");
         return Ok(EXIT_FAILED);
     }
+    if args.nodes.len() == 1 {
+        // The second node is the agent's own.
+        args.connection.require_one_machine("rtt")?;
+    }
     let client = args.connection.client()?;
     let response = block_on(async {
         let mut nodes = args.nodes.clone();

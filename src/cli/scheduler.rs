@@ -14,7 +14,7 @@ use corediscover_scheduler::operations::transport::{AgentTransport, Request, Tra
 use corediscover_scheduler::{guard, installed_assignment};
 
 use super::arguments::path_or_nothing;
-use super::connection::{ConnectionArgs, explain};
+use super::connection::{LocalConnectionArgs, explain};
 use super::{Output, block_on, logging, settings_file, source};
 
 /// Arguments of `scheduler`.
@@ -29,7 +29,7 @@ enum Command {
     /// Install, start and stop this machine's units. Runs as corediscover-scheduler.service.
     Run {
         #[command(flatten)]
-        connection: ConnectionArgs,
+        connection: LocalConnectionArgs,
         /// Public SSH key for a new `/etc/corediscover/allowed_signers`; may be repeated. An existing file is kept.
         #[arg(long, value_name = "FILE|KEY", value_parser = parse_signer)]
         first_signer: Vec<Signer>,
@@ -39,7 +39,7 @@ enum Command {
     },
     /// Send the request on standard input to the agent, and print the response.
     #[command(hide = true)]
-    Request(ConnectionArgs),
+    Request(LocalConnectionArgs),
     /// Stop the exclusive units. systemd runs this when the executor exits.
     #[command(hide = true)]
     StopExclusive,

@@ -177,7 +177,7 @@ fn check_addresses(service: &Value) -> anyhow::Result<()> {
 }
 
 fn register(connection: &ConnectionArgs, services: &[Value], output: &mut Output) -> anyhow::Result<u8> {
-    let client = connection.local_client()?;
+    let client = connection.one_agent_client("services register")?;
     for service in services {
         let name = service["Name"].as_str().unwrap_or_default();
         let registered = block_on(async { Ok(client.register_service(service).await) })?;
@@ -188,7 +188,7 @@ fn register(connection: &ConnectionArgs, services: &[Value], output: &mut Output
 }
 
 fn deregister(connection: &ConnectionArgs, services: &[Value], output: &mut Output) -> anyhow::Result<u8> {
-    let client = connection.local_client()?;
+    let client = connection.one_agent_client("services deregister")?;
     for service in services {
         // Like the agent, treat an empty ID as unset.
         let given = |key: &str| service[key].as_str().filter(|text| !text.is_empty());

@@ -20,6 +20,7 @@ pub(crate) struct Args {
 
 /// Prints the status. Exits with status 1 if there is no leader.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
+    args.connection.imply_cluster()?;
     let client = args.connection.local_client()?;
     let status = block_on(async { Ok(read(&client).await) })?;
     let needs_token = |cause: &str| {

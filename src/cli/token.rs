@@ -78,7 +78,9 @@ pub(super) fn or_unit(client: Client, token: MachineToken) -> anyhow::Result<Cli
 
 /// Whether this machine is secured, so that the command would have a token under sudo.
 pub(super) fn needs_sudo() -> bool {
-    !geteuid().is_root() && Path::new(MachineToken::RUN_DIRECTORY).exists()
+    super::remote::tunnel().is_none()
+        && !geteuid().is_root()
+        && Path::new(MachineToken::RUN_DIRECTORY).exists()
 }
 
 /// Like [`read`], with `CONSUL_HTTP_TOKEN` as the fallback.

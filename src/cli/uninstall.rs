@@ -9,14 +9,14 @@ use corediscover_provision::model::in_force::{InForce, VARIABLE};
 use corediscover_provision::model::units::AGENT;
 use corediscover_uninstall::UninstallOptions;
 
-use super::connection::{ConnectionArgs, USUAL_ADDRESS, explain_error};
+use super::connection::{LocalConnectionArgs, USUAL_ADDRESS, explain_error};
 use super::{EXIT_SUCCESS, Output, settings_file};
 
 /// Arguments of `uninstall`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
-    connection: ConnectionArgs,
+    connection: LocalConnectionArgs,
     /// Also delete the agent's data and configuration. By default they are kept, and the machine can join a
     /// cluster as a new member.
     #[arg(long)]

@@ -24,6 +24,7 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
+    args.connection.require_one_machine("acl audit")?;
     let agent = Agent::new(&args.connection)?;
     if args.clear {
         agent.delete(PATH, "Failed to clear the audit")?;

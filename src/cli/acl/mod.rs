@@ -274,7 +274,7 @@ fn set_agent_token(
     if !AGENT_TOKENS.contains(&kind) {
         return Ok(output.refuse("Unknown token type"));
     }
-    connection.local_client()?;
+    connection.one_agent_client("acl set-agent-token")?;
     let kind = match kind {
         "recovery" | "master" => "agent_recovery",
         "config_file_registration" => "config_file_service_registration",

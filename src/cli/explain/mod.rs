@@ -15,7 +15,7 @@ use corediscover_fleet::model::schedule::whole_name;
 use corediscover_host::hint::{advise, causes};
 
 use super::connection::{self, ConnectionArgs, READ_INSTANCES, note_filtering};
-use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on};
+use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, remote};
 
 /// Hint for a name that is not registered.
 const ELSEWHERE: &str =
@@ -51,6 +51,7 @@ struct Document<'a> {
 
 /// Prints the explanation. Exits with status 1 if anything is missing from DNS.
 pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
+    args.connection.imply_cluster()?;
     let client = args.connection.client()?;
     let name = args.name.as_deref().unwrap_or_default();
     // This machine's containers and units explain nothing about another datacenter.
@@ -63,7 +64,7 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
         // Older agents do not allow for ACLs, and no agent considers rules that hide single nodes.
         let may_hide = client.may_be_filtered();
         explanation.allow_for_acls(may_hide && explanation.kind == Kind::Nothing, |_| may_hide);
-        if is_remote {
+        if is_remote || remote::tunnel().is_some() {
             return Ok((explanation, None));
         }
         let added = containers::add(&mut explanation, &client, args.docker_host.as_deref()).await;

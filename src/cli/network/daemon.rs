@@ -13,7 +13,7 @@ use corediscover_provision::model::network::{MTU_MAX, MTU_MIN};
 
 use super::local::MachineArgs;
 use crate::cli::arguments::path_or_nothing;
-use crate::cli::connection::ConnectionArgs;
+use crate::cli::connection::LocalConnectionArgs;
 use crate::cli::{block_on, logging, settings_file};
 
 const VARIABLE_PREFIX: &str = "COREDISCOVER_NETWORK_";
@@ -40,7 +40,7 @@ pub(super) struct Args {
     #[command(flatten)]
     machine: MachineArgs,
     #[command(flatten)]
-    connection: ConnectionArgs,
+    connection: LocalConnectionArgs,
     /// This machine's settings file, which provides the agent's address.
     #[arg(long, hide = true, value_name = "FILE", env = VARIABLE, value_parser = path_or_nothing())]
     settings: Option<PathBuf>,

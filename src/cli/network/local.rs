@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_network::{DOCKER_SOCKET, Machine, RUNTIME_DIR, STATE_DIR};
 
-use crate::cli::connection::ConnectionArgs;
+use crate::cli::connection::LocalConnectionArgs;
 use crate::cli::{Output, block_on};
 
 #[derive(clap::Args, Clone)]
@@ -19,6 +19,17 @@ pub(super) struct MachineArgs {
     /// Docker's Unix socket.
     #[arg(long, value_name = "PATH", default_value = DOCKER_SOCKET)]
     docker_socket: PathBuf,
+}
+
+impl MachineArgs {
+    /// The flags that pass these settings to the same command on another machine.
+    pub(super) fn flags(&self) -> [String; 3] {
+        [
+            format!("--state-dir={}", self.state_dir.display()),
+            format!("--runtime-dir={}", self.runtime_dir.display()),
+            format!("--docker-socket={}", self.docker_socket.display()),
+        ]
+    }
 }
 
 impl From<MachineArgs> for Machine {
@@ -41,7 +52,7 @@ pub(super) struct LeaveArgs {
     #[command(flatten)]
     machine: MachineArgs,
     #[command(flatten)]
-    connection: ConnectionArgs,
+    connection: LocalConnectionArgs,
 }
 
 pub(super) fn leave(args: LeaveArgs, output: &mut Output) -> anyhow::Result<()> {

@@ -11,7 +11,7 @@ use corediscover_network::{Machine, cluster, wait_for_network};
 use serde_json::json;
 
 use super::connection::{ConnectionArgs, explain};
-use super::{EXIT_SUCCESS, Output, block_on};
+use super::{EXIT_SUCCESS, Output, block_on, remote};
 
 /// Arguments of `network`.
 #[derive(clap::Args)]
@@ -81,6 +81,10 @@ fn create(name: &str, connection: &ConnectionArgs, output: &mut Output) -> anyho
     let client = connection.local_client()?;
     let is_new = block_on(async {
         let is_new = explain(cluster::create(&client, name).await, "cannot create the network")?;
+        // The workstation does not get the network.
+        if remote::tunnel().is_some() {
+            return Ok(is_new);
+        }
         wait_for_network(&Machine::default(), name)
             .await
             .with_context(|| format!("the cluster has the network {name}, but this machine cannot use it"))?;

@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use corediscover_base::secret::Secret;
 use corediscover_base::{duration, table};
 use corediscover_catalog::network::DEVICE;
 use corediscover_network::model::status::{Implementation, Status};
 use corediscover_network::wait_until_working;
 
 use super::local::MachineArgs;
+use crate::cli::remote::{RemoteArgs, rename_timeout};
 use crate::cli::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on};
 
 #[derive(clap::Args)]
@@ -20,9 +22,29 @@ pub(super) struct Args {
     wait: Option<Duration>,
     #[command(flatten)]
     machine: MachineArgs,
+    #[command(flatten)]
+    remote: RemoteArgs,
+}
+
+/// Runs the command on a machine, because the status is in its files.
+fn run_over_ssh(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
+    let machine = args.remote.destination(Secret::default())?.into_machine().map_err(rename_timeout)?;
+    output.note(&format!("note: this is the status of {}; --machines selects another", machine.target.name));
+    machine.check_root()?;
+    let (flags, wait) =
+        (args.machine.flags(), args.wait.map(|wait| format!("--wait={}", duration::format(wait))));
+    let mut words = vec![machine.program(), "network", "status"];
+    words.extend(flags.iter().chain(&wait).map(String::as_str).chain(args.json.then_some("--json")));
+    let answer = machine.run_as_root(&words, &[])?;
+    output.data(&answer.text())?;
+    answer.errors().lines().for_each(|line| output.note(line));
+    Ok(if answer.code == 0 { EXIT_SUCCESS } else { EXIT_FAILED })
 }
 
 pub(super) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
+    if args.remote.is_selected()? {
+        return run_over_ssh(&args, output);
+    }
     let status = block_on(wait_until_working(&args.machine.into(), args.wait.unwrap_or_default()))?;
     if args.json {
         output.data(&(serde_json::to_string_pretty(&status)? + "\n"))?;

@@ -8,6 +8,7 @@ mod federation;
 mod import;
 mod raft;
 mod recover;
+mod relay;
 mod reset;
 mod security;
 mod servers;
@@ -43,6 +44,8 @@ enum OperatorCommand {
     Import(import::Args),
     /// Make a stopped agent start as a new machine; its old data is moved aside.
     Reset(reset::Args),
+    #[command(flatten)]
+    Relay(relay::Command),
 }
 
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
@@ -56,5 +59,6 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         OperatorCommand::Export(args) => export::run(args, output),
         OperatorCommand::Import(args) => import::run(args, output),
         OperatorCommand::Reset(args) => reset::run(args, output),
+        OperatorCommand::Relay(command) => relay::run(command),
     }
 }

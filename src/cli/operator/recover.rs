@@ -5,7 +5,7 @@ use corediscover_client::{ClientError, Reply};
 use corediscover_gossip::{ROLE_SERVER, TAG_ROLE};
 use corediscover_host::hint::{advise, fault};
 
-use crate::cli::connection::{ConnectionArgs, explain};
+use crate::cli::connection::{LocalConnectionArgs, explain};
 use crate::cli::{EXIT_SUCCESS, Output, Usage, block_on};
 
 /// Tokens are stored only on servers, so a client needs another way to authorize the recovery.
@@ -19,7 +19,7 @@ const WITHOUT_SERVERS: &str = "if a server is left, run this there. In a secured
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
-    connection: ConnectionArgs,
+    connection: LocalConnectionArgs,
     /// ID of the cluster that lost quorum, as shown by `members -detailed`; required as confirmation.
     #[arg(long, value_name = "CLUSTER ID")]
     cluster: Option<String>,

@@ -78,14 +78,15 @@ pub(super) fn run(args: &Args, output: &mut Output) -> anyhow::Result<Outcome> {
     match only(&args.file).and_then(open) {
         Ok(bytes) => {
             let bytes = decrypt(bytes.into(), &args.decrypt_with, prompt_passphrase)?;
-            block_on(restore(args, bytes.into(), output)).map(Ok)
+            let client = args.connection.client()?;
+            block_on(restore(args, client, bytes.into(), output)).map(Ok)
         }
         Err(text) => Ok(Err(text)),
     }
 }
 
-async fn restore(args: &Args, bytes: Bytes, output: &mut Output) -> anyhow::Result<u8> {
-    let (client, query) = (args.connection.client()?, args.connection.query());
+async fn restore(args: &Args, client: Client, bytes: Bytes, output: &mut Output) -> anyhow::Result<u8> {
+    let query = args.connection.query();
     // This is read first, because the restore may delete the caller's token.
     let before = Summary::of_cluster(&client, &query).await;
     if args.only_units {

@@ -63,6 +63,8 @@ function outageOf(status, text) {
 /** The session storage key of the ACL token, which is kept until the tab is closed. */
 const KEPT = 'token';
 let token = sessionStorage.getItem(KEPT) ?? '';
+/** The key with which `corediscover ui` recognises this browser. That command adds the token to each request. */
+const session = () => localStorage.getItem('session');
 
 /** The state of the connection to the agent. `changed` is called on every change. */
 export const connection = {
@@ -73,6 +75,8 @@ export const connection = {
   /** Why requests to the selected remote datacenter fail: `unknown` or `unreachable`. */
   outage: undefined,
   hasToken: token !== '',
+  /** What `corediscover ui` allows, if it serves the page: `read-write`, `read-only` or `none`. */
+  access: undefined,
   /** Whether ACLs have denied a request, and whether the reason was an unknown token. */
   refuses: false,
   unknown: false,
@@ -90,12 +94,14 @@ function note(facts) {
   if (changed) connection.changed(connection);
 }
 
+const isLoggedIn = access => access !== undefined && access !== 'none';
+
 /** Sets the ACL token for later requests. An empty string clears it. */
 export function identify(text) {
   // Strip characters that are invalid in a header. No secret contains them.
   token = text.replace(/[^!-~]/g, '');
   sessionStorage.setItem(KEPT, token);
-  note({ refuses: false, unknown: false, hides: false, hasToken: token !== '' });
+  note({ refuses: false, unknown: false, hides: false, hasToken: token !== '' || isLoggedIn(connection.access) });
 }
 
 /** Quotes large KV flags. They have 64 bits, which JavaScript numbers cannot represent exactly. */
@@ -117,6 +123,7 @@ export async function ask(url, { method = 'GET', body, signal, missing, isPublic
   const target = isForwarded ? withParameter(url, `dc=${encodeURIComponent(selected)}`) : url;
   const sent = token;
   const headers = sent ? { 'X-Consul-Token': sent } : {};
+  if (session()) headers['X-Corediscover-Session'] = session();
   // Behind a proxy that rewrites `Host`, this header shows the agent that a write does not come from a foreign page.
   if (method !== 'GET') headers['X-Requested-With'] = 'corediscover';
   const limit = AbortSignal.timeout(ANSWER_MS_MAX);
@@ -124,6 +131,8 @@ export async function ask(url, { method = 'GET', body, signal, missing, isPublic
   try {
     answer = await fetch(`..${target}`, { method, body, signal: end, headers, cache: 'no-store', redirect: 'error' });
     text = await answer.text();
+    const access = answer.headers.get('X-Corediscover-Access');
+    if (access) note({ access, hasToken: token !== '' || isLoggedIn(access) });
     if (AWAY.includes(answer.status) && !isUnjoined(answer.status, text)) throw new Refusal(answer.status, text);
   } catch (error) {
     if (!signal?.aborted) note({ answers: false, since: connection.answers ? Date.now() : connection.since });
@@ -136,7 +145,7 @@ export async function ask(url, { method = 'GET', body, signal, missing, isPublic
   const leader = known === null ? connection.leader : known === 'true';
   const contact = leader ? 0 : Number(answer.headers.get('X-Consul-LastContact') ?? connection.contact);
   // The agent sends `X-Consul-Results-Filtered-By-ACLs` only to callers with a token.
-  const isPart = sent ? answer.headers.get('X-Consul-Results-Filtered-By-ACLs') === 'true'
+  const isPart = sent || isLoggedIn(connection.access) ? answer.headers.get('X-Consul-Results-Filtered-By-ACLs') === 'true'
     : answer.headers.get('X-Consul-Default-ACL-Policy') === 'deny';
   // A response to a request with a previous token says nothing about the current token.
   const rights = sent === token && !isPublic && !isMissingToken && {

@@ -95,10 +95,10 @@ let self;
 
 async function enterToken() {
   const text = await secret('ACL token', [
-    connection.isSecured && ['To get a short-lived token, run ', h('code', null, 'sudo corediscover ui-token'),
+    connection.isSecured && !connection.access && ['To get a short-lived token, run ', h('code', null, 'sudo corediscover ui-token'),
       datacenter.isRemote ? ` on any machine in ${plain(datacenter.selected)}. ` : ' on any machine. '],
     'Enter the token’s secret ID. The browser forgets it when this tab is closed.',
-    connection.hasToken && ' Leave the field empty to continue without a token.',
+    connection.hasToken && ` Leave the field empty to continue ${connection.access ? 'with your login' : 'without a token'}.`,
   ], 'Use this token');
   if (text !== undefined) useToken(text);
 }
@@ -125,20 +125,24 @@ function tellPart({ hides, refuses, hasToken, mode }) {
 }
 
 function showStatus(facts) {
-  const { answers, since, leader, contact, outage, refuses, unknown, hasToken, mode } = facts;
-  const status = answers ? outage ?? (leader ? 'live' : 'no leader') : 'offline';
+  const { answers, since, leader, contact, outage, refuses, unknown, hasToken, mode, access } = facts;
+  const status = answers && access !== 'none' ? outage ?? (leader ? 'live' : 'no leader') : 'offline';
   draw(document.querySelector('#agent'),
     datacenter.isRemote
       ? [name(datacenter.selected), ' ']
       : self && [name(self.NodeName), h('span', { class: 'quiet' }, ` ${plain(self.Datacenter)} `)],
     h('span', { class: `state ${status === 'live' ? 'passing' : 'critical'}` }, status),
+    access === 'read-only' && h('span', { class: 'quiet' }, ' read-only'),
     hasToken && [' ', tokenButton('Token…')]);
   tellPart(facts);
   const trouble = document.querySelector('#trouble');
-  if (!answers) {
+  if (access === 'none') {
+    draw(trouble, h('p', null, 'This browser is not logged in. Open the link that ', h('code', null, 'corediscover ui'), ' has printed.'));
+  } else if (!answers) {
     const time = new Date(since).toLocaleTimeString('en-GB');
     draw(trouble, h('p', null, `The agent has not responded since ${time}. `,
-      'This page shows the data from that time and will resume when the agent is back.'));
+      'This page shows the data from that time and will resume when the agent is back.',
+      access && [' If ', h('code', null, 'corediscover ui'), ' has ended, run it again.']));
   } else if (outage) {
     draw(trouble, outageMessage(outage));
   } else if (!leader) {

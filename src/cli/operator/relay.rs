@@ -1,0 +1,35 @@
+//! The hidden subcommands that the workstation starts over SSH, in order to reach a machine's agent or containers.
+
+use corediscover_apps::container::relay_port;
+use corediscover_base::secret::Secret;
+use corediscover_host::runtime::block_on_this_thread;
+use corediscover_tunnel::relay::{AgentClients, serve_agent};
+
+use crate::cli::EXIT_SUCCESS;
+use crate::cli::connection::LocalConnectionArgs;
+
+#[derive(clap::Subcommand)]
+pub(super) enum Command {
+    /// Forward the requests on standard input to the agent.
+    #[command(hide = true)]
+    RelayAgent(LocalConnectionArgs),
+    /// Forward the connections on standard input to a port of a container.
+    #[command(hide = true)]
+    RelayPort {
+        /// The container's name.
+        container: String,
+        /// The TCP port in the container.
+        port: u16,
+    },
+}
+
+pub(super) fn run(command: Command) -> anyhow::Result<u8> {
+    match command {
+        Command::RelayAgent(connection) => {
+            let (as_root, anonymous) = (connection.client()?, connection.client_with(Secret::default())?);
+            block_on_this_thread(serve_agent(AgentClients { as_root, anonymous }))?;
+        }
+        Command::RelayPort { container, port } => block_on_this_thread(relay_port(&container, port))?,
+    }
+    Ok(EXIT_SUCCESS)
+}
