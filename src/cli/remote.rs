@@ -51,32 +51,34 @@ const LOCAL_COMMANDS: &[&str] = &[
 /// A command may create several clients, which must all reach the same agent.
 static TUNNEL: OnceLock<AgentTunnel> = OnceLock::new();
 
-/// These flags have no variables, so that a script for the local agent never reaches a cluster by accident.
+/// These flags have no variables, so that a script for the local agent never reaches a cluster by accident. The flags
+/// for the login are hidden, because they would double the help of many commands.
 #[derive(clap::Args, Default, PartialEq, Eq)]
 pub(crate) struct RemoteArgs {
     /// Reach this remembered cluster over SSH, with root's permissions.
     #[arg(long, value_name = "NAME", help_heading = HEADING, value_parser = NonEmptyStringValueParser::new())]
     cluster: Option<String>,
-    /// Reach the first of these machines that works, instead of a remembered cluster.
+    /// Reach the first of these machines that works, instead. The login takes --ssh-user, --identity, --known-hosts,
+    /// --accept-new and --tunnel as in `app`, and --ssh-timeout.
     #[arg(long, value_name = "HOSTS|FILE", help_heading = HEADING, value_parser = NonEmptyStringValueParser::new())]
     machines: Option<String>,
     /// User to log in as, unless the machine's entry names one.
-    #[arg(long, value_name = "USER", help_heading = HEADING, hide_short_help = true)]
+    #[arg(long, value_name = "USER", hide = true)]
     ssh_user: Option<String>,
     /// Private SSH key file; may be repeated.
-    #[arg(long, value_name = "FILE", help_heading = HEADING, hide_short_help = true)]
+    #[arg(long, value_name = "FILE", hide = true)]
     identity: Vec<PathBuf>,
     /// Known hosts file to use in addition to the system-wide one.
-    #[arg(long, value_name = "FILE", help_heading = HEADING, hide_short_help = true)]
+    #[arg(long, value_name = "FILE", hide = true)]
     known_hosts: Option<PathBuf>,
     /// Add the keys of unknown hosts to the `known_hosts` file.
-    #[arg(long, help_heading = HEADING, hide_short_help = true)]
+    #[arg(long, hide = true)]
     accept_new: bool,
     /// Jump host through which to connect.
-    #[arg(long, value_name = "HOST", help_heading = HEADING, hide_short_help = true)]
+    #[arg(long, value_name = "HOST", hide = true)]
     tunnel: Option<String>,
     /// Timeout of each step of the SSH login [default: 10s].
-    #[arg(long, value_name = "DURATION", help_heading = HEADING, hide_short_help = true)]
+    #[arg(long, value_name = "DURATION", hide = true)]
     ssh_timeout: Option<String>,
 }
 

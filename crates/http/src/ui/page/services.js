@@ -30,7 +30,7 @@ export const isEmpty = all => all.every(service => service.Name === 'consul');
 export function beginning(nodes) {
   // Without a leader, the agent may just not have received the catalog.
   if (!connection.leader) return null;
-  const agent = datacenter.isRemote ? 'http://localhost:8500/ui/' : location;
+  const agent = datacenter.isRemote || connection.access ? 'http://localhost:8500/ui/' : location;
   return h('section', { class: 'beginning' },
     h('h2', null, 'Nothing is registered yet'),
     h('p', null, 'On a machine that runs the registrator, a container that publishes a port becomes a service:'),
