@@ -33,7 +33,7 @@ const FLAGS: &[&str] = &[
 const NO_NAMES: &str = "MAP * ~NOTFOUND , EXCLUDE 127.*";
 
 /// A browser with one page.
-pub(super) struct Page {
+pub(crate) struct Page {
     _process: Running,
     requests: ChildStdin,
     answers: Receiver<Value>,
@@ -41,13 +41,13 @@ pub(super) struct Page {
     /// The id of the last request.
     last: u64,
     /// Uncaught exceptions and Content Security Policy violations.
-    pub(super) troubles: Vec<String>,
+    pub(crate) troubles: Vec<String>,
     _profile: tempfile::TempDir,
 }
 
 impl Page {
     /// Starts a browser and opens `url`.
-    pub(super) fn open(url: &str) -> Self {
+    pub(crate) fn open(url: &str) -> Self {
         let mut page = Self::start(NO_NAMES);
         page.navigate(url);
         page
@@ -96,7 +96,7 @@ impl Page {
     }
 
     /// Starts loading a URL.
-    pub(super) fn navigate(&mut self, url: &str) {
+    pub(crate) fn navigate(&mut self, url: &str) {
         self.call("Page.navigate", json!({ "url": url }));
     }
 
@@ -132,7 +132,7 @@ impl Page {
     }
 
     /// Evaluates a JavaScript expression in the page.
-    pub(super) fn value(&mut self, code: &str) -> Result<Value, String> {
+    pub(crate) fn value(&mut self, code: &str) -> Result<Value, String> {
         let parameters = json!({ "expression": code, "returnByValue": true, "awaitPromise": true });
         let mut answer = self.try_call("Runtime.evaluate", parameters)?;
         let exception = &answer["exceptionDetails"];
@@ -142,7 +142,7 @@ impl Page {
     /// Waits until a JavaScript expression is truthy. Errors are ignored, because they can occur while the
     /// page loads.
     #[track_caller]
-    pub(super) fn until(&mut self, code: &str) {
+    pub(crate) fn until(&mut self, code: &str) {
         let whole = format!("Boolean({code})");
         eventually(TIMEOUT, code, || (self.value(&whole) == Ok(Value::Bool(true))).then_some(()));
     }

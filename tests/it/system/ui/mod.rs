@@ -5,7 +5,7 @@
 
 mod acl;
 mod apps;
-mod chromium;
+pub(super) mod chromium;
 mod cluster;
 mod datacenters;
 mod foreign_pages;
