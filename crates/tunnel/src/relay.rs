@@ -60,11 +60,8 @@ where
             match connecting.await {
                 Ok(connection) => {
                     let (reader, writer) = connection.into_split();
-                    // The task ends with the request's body, which can outlast the response.
-                    hyper::rt::Executor::execute(
-                        &TokioExecutor::new(),
-                        socket::write(request.into_body(), writer),
-                    );
+                    #[allow(clippy::disallowed_methods, reason = "the task ends with the request's body")]
+                    tokio::spawn(socket::write(request.into_body(), writer));
                     Response::new(StreamBody::new(socket::frames(reader)).boxed_unsync())
                 }
                 Err(ConnectError::Gone(error)) => message::text(StatusCode::GONE, hint::answer(&error)),
