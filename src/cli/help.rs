@@ -6,7 +6,7 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
         "Everyday commands",
         &["status", "members", "doctor", "explain", "catalog", "services", "kv", "network", "maint"],
     ),
-    ("Run applications", &["deploy", "app", "acme"]),
+    ("Run applications", &["deploy", "app", "ui", "acme"]),
     ("Set up a cluster", &["up", "fleet", "migrate", "serve-provision", "address", "resolved", "uninstall"]),
     (
         "Generate user-data and units",

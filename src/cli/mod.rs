@@ -61,6 +61,7 @@ mod reboot;
 mod reference;
 mod registrator;
 mod reload;
+mod remote;
 mod resolved;
 mod rtt;
 mod scheduler;
@@ -79,6 +80,7 @@ mod template;
 mod tls;
 mod tls_options;
 mod token;
+mod ui;
 mod ui_token;
 mod uninstall;
 mod units;
@@ -223,6 +225,8 @@ enum Command {
     Catalog(catalog::Args),
     /// Manage ACL tokens, policies and roles.
     Acl(Box<acl::Args>),
+    /// Open the web interface of a cluster, through SSH.
+    Ui(ui::Args),
     /// Print a short-lived ACL token for the web UI.
     UiToken(ui_token::Args),
     /// Pass ACL tokens from the agent to the other units.
@@ -294,7 +298,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     }
     let done = match parse(&args) {
         Ok(line) => run(line.command, &mut output),
-        Err(error) => match missing::reason(&error, &args) {
+        Err(error) => match missing::reason(&error, &args).or_else(|| remote::refusal(&error, &args)) {
             Some(reason) => Err(reason),
             None if is_consul => as_consul::report_usage(&error, &args, &mut output),
             None => return output.usage(&error),
@@ -363,6 +367,7 @@ fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
         Command::Watch(args) => watch::run(args, output),
         Command::Catalog(args) => catalog::run(args, output),
         Command::Acl(args) => acl::run(*args, output),
+        Command::Ui(args) => ui::run(&args, output),
         Command::UiToken(args) => ui_token::run(&args, output),
         Command::PassTokens(args) => pass_tokens::run(&args),
         Command::Services(args) => services::run(args, output),

@@ -26,6 +26,7 @@ mod images;
 pub mod model;
 mod network;
 mod parallel;
+pub mod pipe;
 #[cfg(test)]
 mod probe_tests;
 mod queries;

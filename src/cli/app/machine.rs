@@ -3,7 +3,7 @@
 use corediscover_apps::{container, relay};
 use corediscover_host::runtime::block_on_this_thread;
 
-use crate::cli::connection::{ConnectionArgs, explain};
+use crate::cli::connection::{LocalConnectionArgs, explain};
 use crate::cli::{EXIT_SUCCESS, Output, block_on, source};
 
 #[derive(clap::Subcommand)]
@@ -43,7 +43,7 @@ pub(super) enum Command {
     },
     /// Send the request on standard input to the agent, and print the response.
     #[command(hide = true)]
-    Request(Box<ConnectionArgs>),
+    Request(Box<LocalConnectionArgs>),
 }
 
 fn read_input<T: serde::de::DeserializeOwned>() -> anyhow::Result<T> {

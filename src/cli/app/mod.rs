@@ -1,6 +1,7 @@
 //! `corediscover app`: inspects and changes the applications that `deploy` has started.
 
 pub(super) mod deploy;
+mod forward;
 mod machine;
 mod options;
 
@@ -88,6 +89,10 @@ enum ApplicationCommand {
         #[command(flatten)]
         process: ProcessArgs,
     },
+    /// Make a port of a service available on this computer, through SSH.
+    ///
+    /// Example: `corediscover app forward db 5432`.
+    Forward(forward::Args),
     /// Change the number of replicas, until the next deployment.
     Scale {
         /// A service and its number of replicas, such as `web=3`.
@@ -267,6 +272,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             let command = OneOff { entrypoint: entrypoint.as_deref().map(words), ..command };
             enter::run(access, application, &service, &command, reporter.console)
         }
+        ApplicationCommand::Forward(args) => forward::run(&args, access, application, reporter.console),
         ApplicationCommand::Scale { counts, wait } => control(&wait)?.scale(&counts, reporter),
         ApplicationCommand::Restart { services, wait } => control(&wait)?.restart(&services, reporter),
         ApplicationCommand::Rollback { revision, wait } => control(&wait)?.rollback(revision, reporter),

@@ -9,6 +9,7 @@ mod databases;
 mod disaster;
 mod documented;
 mod failures;
+mod forward;
 mod image_store;
 mod lifecycle;
 mod outcomes;

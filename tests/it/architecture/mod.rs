@@ -114,6 +114,7 @@ const PLACES: &[(&str, &[&str])] = &[
             "crates/provision/src/server.rs",
             "crates/proxy/src/",
             "crates/apps/src/container/calls.rs",
+            "crates/tunnel/src/local_port.rs",
         ],
     ),
     (
@@ -155,7 +156,13 @@ const PLACES: &[(&str, &[&str])] = &[
     ("clap::", &["src/cli/"]),
     (
         "hyper::",
-        &["crates/http/src/", "crates/local/src/checks/http", "crates/acme/src/", "crates/provision/src/"],
+        &[
+            "crates/http/src/",
+            "crates/local/src/checks/http",
+            "crates/acme/src/",
+            "crates/provision/src/",
+            "crates/tunnel/src/",
+        ],
     ),
     ("println!", &["src/cli/output.rs"]),
     ("eprintln!", &["src/cli/output.rs"]),

@@ -15,6 +15,7 @@ mod machine_networks;
 mod output;
 mod ownership;
 mod pinned_directory;
+mod port;
 mod requests;
 mod second_writer;
 mod sent_files;
@@ -40,6 +41,7 @@ use corediscover_scheduler::model::guard::GuardedStores;
 use corediscover_scheduler::{guard, installed_assignment, run_files};
 
 pub use self::calls::call;
+pub use self::port::relay_port;
 pub use self::requests::serve;
 pub use self::stop::stop;
 pub use self::supervisor::run;

@@ -11,6 +11,7 @@ pub mod deploy;
 mod diagnosis;
 mod driver;
 pub mod enter;
+pub mod forward;
 mod https;
 mod images;
 pub mod inspect;

@@ -8,6 +8,7 @@ pub mod apply;
 mod backend;
 pub mod backup;
 mod binaries;
+pub mod candidates;
 mod connected;
 pub mod doctor;
 pub mod down;

@@ -158,6 +158,11 @@ pub(super) fn name_in_environment() -> Option<String> {
         .map(|name| name.to_string_lossy().into_owned())
 }
 
+/// The names of the remembered clusters; none if they cannot be read.
+pub fn names() -> Vec<String> {
+    Clusters::read().map(|all| all.clusters.into_keys().collect()).unwrap_or_default()
+}
+
 /// Completes the options from a remembered cluster, unless they list machines. Also returns that cluster's id.
 pub fn recall(
     options: MachineOptions,

@@ -83,6 +83,12 @@ impl<'a> Session<'a> {
         })
     }
 
+    /// Keeps the connection to a node, and closes the others.
+    pub fn into_machine(self, overview: &Overview, node: &str) -> Option<Machine> {
+        let name = self.machine(overview, node)?.target.name.clone();
+        self.fleet.machines.into_iter().find(|machine| machine.target.name == name)
+    }
+
     pub fn key_files(&self) -> KeyFiles {
         self.options.key_files()
     }

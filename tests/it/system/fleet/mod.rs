@@ -17,6 +17,7 @@ mod rights;
 mod secure;
 mod terminal;
 mod together;
+mod tunnel;
 mod units;
 mod up;
 mod wan;
