@@ -18,7 +18,7 @@ const FIRST: [(&str, &str); 10] = [
 pub(super) const GROUPS: &[(&str, &[&str])] = &[
     (
         "Everyday commands",
-        &["status", "members", "doctor", "explain", "catalog", "services", "kv", "network", "maint"],
+        &["status", "ui", "members", "doctor", "explain", "catalog", "services", "kv", "network", "maint"],
     ),
     ("Run applications", &["deploy", "app", "acme"]),
     (

@@ -3,11 +3,13 @@
 //! Many of these messages come from a machine or from a crate that cannot know the command line.
 
 use std::borrow::Cow;
-use std::sync::LazyLock;
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory as _};
 use corediscover_base::shell::quote;
+use corediscover_fleet::commands::machines::MachineOptions;
+use corediscover_fleet::commands::selection::Purpose;
 
 use super::CommandLine;
 
@@ -44,14 +46,45 @@ impl Flag {
 
 /// How the running command has selected its cluster.
 #[derive(Debug, Default)]
-pub(super) struct Selection {
+struct Selection {
     flags: Vec<Flag>,
     /// The remembered cluster in use, if no flag names it.
     implied: Option<String>,
 }
 
+static SELECTION: Mutex<Selection> = Mutex::new(Selection { flags: Vec::new(), implied: None });
+
+fn selection() -> MutexGuard<'static, Selection> {
+    SELECTION.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Records the flags of the running command.
+pub(super) fn record(matches: &ArgMatches) {
+    *selection() = Selection::of(matches);
+}
+
+/// Chooses the cluster, and records that choice.
+pub(super) fn select(options: MachineOptions, purpose: Purpose, hosts: &[String]) -> anyhow::Result<MachineOptions> {
+    let options = corediscover_fleet::commands::selection::select(options, purpose, hosts)?;
+    if let Some(cluster) = &options.remembered {
+        selection().imply(&cluster.name, cluster.is_default);
+    }
+    Ok(options)
+}
+
+/// Replaces the flags by a cluster that was remembered just now, together with its login.
+pub(super) fn use_cluster(name: &str, is_default: bool) {
+    let mut selection = selection();
+    selection.flags.clear();
+    selection.imply(name, is_default);
+}
+
+pub(super) fn complete(text: &str) -> Cow<'_, str> {
+    selection().complete(text)
+}
+
 impl Selection {
-    pub(super) fn of(root: &ArgMatches) -> Self {
+    fn of(root: &ArgMatches) -> Self {
         let (mut name, mut matches) = ("", root);
         while let Some(inner) = matches.subcommand() {
             (name, matches) = inner;
@@ -78,19 +111,16 @@ impl Selection {
         if is_remote || selection.has_selection() { selection } else { Self::default() }
     }
 
-    /// Records the remembered cluster that the command uses.
-    pub(super) fn imply(&mut self, name: &str) {
+    /// Records the remembered cluster that the command uses. `is_default` is true if a command finds it without a flag.
+    fn imply(&mut self, name: &str, is_default: bool) {
+        if !is_default && !self.has_selection() {
+            self.flags.insert(0, Flag::new(CLUSTER, name.to_owned()));
+        }
         self.implied = Some(name.to_owned());
     }
 
-    /// Replaces the flags by a cluster that was remembered just now, together with its login.
-    pub(super) fn replace(&mut self, name: &str, is_default: bool) {
-        let flag = (!is_default).then(|| Flag::new(CLUSTER, name.to_owned()));
-        *self = Self { flags: Vec::from_iter(flag), implied: Some(name.to_owned()) };
-    }
-
     /// Returns `text` with the flags added to each command in it that accepts them.
-    pub(super) fn complete<'a>(&self, text: &'a str) -> Cow<'a, str> {
+    fn complete<'a>(&self, text: &'a str) -> Cow<'a, str> {
         if (self.flags.is_empty() && self.implied.is_none()) || !text.contains(PROGRAM) {
             return text.into();
         }
@@ -231,7 +261,7 @@ mod tests {
     #[test]
     fn only_commands_for_an_agent_need_the_name_of_the_only_cluster() {
         let mut selection = selection("fleet status");
-        selection.imply("my cluster");
+        selection.imply("my cluster", true);
         assert_eq!(
             selection.complete("`corediscover force-leave b`, `corediscover app ps`"),
             "`corediscover force-leave --cluster 'my cluster' b`, `corediscover app ps`"

@@ -63,6 +63,7 @@ mod reboot;
 mod reference;
 mod registrator;
 mod reload;
+mod remote;
 mod resolved;
 mod rtt;
 mod scheduler;
@@ -81,6 +82,7 @@ mod template;
 mod tls;
 mod tls_options;
 mod token;
+mod ui;
 mod ui_token;
 mod uninstall;
 mod units;
@@ -227,6 +229,8 @@ enum Command {
     Catalog(catalog::Args),
     /// Manage ACL tokens, policies and roles.
     Acl(Box<acl::Args>),
+    /// Open the web interface of a cluster, through SSH.
+    Ui(ui::Args),
     /// Print a short-lived ACL token for the web UI.
     UiToken(ui_token::Args),
     /// Pass ACL tokens from the agent to the other units.
@@ -296,9 +300,9 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     if args.get(1).is_some_and(|command| command == "template") {
         output = Output::of_template();
     }
-    let done = match parse(&args, &mut output) {
+    let done = match parse(&args) {
         Ok(line) => run(line.command, &mut output),
-        Err(error) => match missing::reason(&error, &args) {
+        Err(error) => match missing::reason(&error, &args).or_else(|| remote::refusal(&error, &args)) {
             Some(reason) => Err(reason),
             None if is_consul => as_consul::report_usage(&error, &args, &mut output),
             None => return output.usage(&error),
@@ -313,10 +317,10 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-fn parse(args: &[String], output: &mut Output) -> Result<CommandLine, clap::Error> {
+fn parse(args: &[String]) -> Result<CommandLine, clap::Error> {
     let mut root = help::grouped(CommandLine::command());
     let mut matches = root.try_get_matches_from_mut(args)?;
-    output.set_selection(hints::Selection::of(&matches));
+    hints::record(&matches);
     CommandLine::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut root))
 }
 
@@ -369,6 +373,7 @@ fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
         Command::Watch(args) => watch::run(args, output),
         Command::Catalog(args) => catalog::run(args, output),
         Command::Acl(args) => acl::run(*args, output),
+        Command::Ui(args) => ui::run(&args, output),
         Command::UiToken(args) => ui_token::run(&args, output),
         Command::PassTokens(args) => pass_tokens::run(&args),
         Command::Services(args) => services::run(args, output),

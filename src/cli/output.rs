@@ -15,9 +15,8 @@ use corediscover_host::hint;
 use corediscover_template::daemon::EXIT_FLAGS;
 use indicatif::{MultiProgress, ProgressFinish, ProgressStyle};
 
-use super::hints::Selection;
 use super::table::visible;
-use super::{EXIT_FAILED, EXIT_USAGE};
+use super::{EXIT_FAILED, EXIT_USAGE, hints};
 
 /// Exit code when stdout is a closed pipe, as in `corediscover … | head`. Shells report the same code for a
 /// process killed by SIGPIPE.
@@ -78,32 +77,22 @@ struct StdoutClosed;
 pub(crate) struct Output {
     /// Exit code for usage errors.
     usage_code: u8,
-    selection: Selection,
 }
 
 impl Output {
     /// Output with corediscover's own exit code for usage errors.
     pub(super) fn standard() -> Self {
-        Self { usage_code: EXIT_USAGE, selection: Selection::default() }
+        Self { usage_code: EXIT_USAGE }
     }
 
     /// Output for the binary invoked as `consul`, where usage errors exit like any other failure.
     pub(super) fn of_consul() -> Self {
-        Self { usage_code: EXIT_FAILED, selection: Selection::default() }
+        Self { usage_code: EXIT_FAILED }
     }
 
     /// Output for `template`, where usage errors exit with consul-template's code.
     pub(super) fn of_template() -> Self {
-        Self { usage_code: EXIT_FLAGS, selection: Selection::default() }
-    }
-
-    pub(super) fn set_selection(&mut self, selection: Selection) {
-        self.selection = selection;
-    }
-
-    /// Records the remembered cluster that the command uses, for the hints about commands that would use the local agent.
-    pub(super) fn note_selected(&mut self, cluster: &str) {
-        self.selection.imply(cluster);
+        Self { usage_code: EXIT_FLAGS }
     }
 
     /// Returns the exit code for usage errors.
@@ -149,7 +138,7 @@ impl Output {
 
     /// Prints a line for the user to stderr. Write errors are ignored.
     pub(crate) fn note(&mut self, text: &str) {
-        let text = &self.selection.complete(text);
+        let text = &hints::complete(text);
         if std::io::stderr().is_terminal() {
             self.verbatim_note(&escape_controls(text));
         } else {
@@ -202,12 +191,12 @@ impl Console for Output {
     }
 
     fn report(&mut self, text: &str) -> anyhow::Result<()> {
-        let text = self.selection.complete(text);
+        let text = hints::complete(text);
         Output::data(self, &text)
     }
 
     fn use_cluster(&mut self, name: &str, is_default: bool) {
-        self.selection.replace(name, is_default);
+        hints::use_cluster(name, is_default);
     }
 
     fn confirm(&mut self, question: &str) -> Option<bool> {

@@ -6,7 +6,7 @@ use corediscover_doctor::status::read;
 use corediscover_host::hint::fault;
 
 use super::connection::{self, ConnectionArgs};
-use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on};
+use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, hints};
 
 /// Arguments of `status`.
 #[derive(clap::Args)]
@@ -20,6 +20,7 @@ pub(crate) struct Args {
 
 /// Prints the status. Exits with status 1 if there is no leader.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
+    args.connection.imply_cluster()?;
     let client = args.connection.local_client()?;
     let status = block_on(async { Ok(read(&client).await) })?;
     let needs_token = |cause: &str| {
@@ -31,7 +32,10 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         Ok(status) if status.needs_token => return Err(needs_token("ACLs hide all members")),
         status => connection::explain(status, "cannot read the cluster's state")?,
     };
-    let text = if args.json { serde_json::to_string_pretty(&status)? + "\n" } else { status.text()? };
-    output.data(&text)?;
+    if args.json {
+        output.data(&(serde_json::to_string_pretty(&status)? + "\n"))?;
+    } else {
+        output.data(&hints::complete(&status.text()?))?;
+    }
     Ok(if status.leader.is_empty() { EXIT_FAILED } else { EXIT_SUCCESS })
 }

@@ -29,6 +29,7 @@ pub mod model;
 mod network;
 mod packages;
 mod parallel;
+pub mod pipe;
 #[cfg(test)]
 mod probe_tests;
 mod proof;

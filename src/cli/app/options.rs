@@ -12,12 +12,12 @@ use corediscover_fleet::commands::machines::{
     Credentials, MACHINES_VARIABLE, MachineOptions, TOKEN_VARIABLE, parse_duration,
 };
 use corediscover_fleet::commands::remembered::CLUSTER_VARIABLE;
-use corediscover_fleet::commands::selection::{Purpose, Remembered, select};
+use corediscover_fleet::commands::selection::{Purpose, Remembered};
 use corediscover_scheduler::operations::transport::AgentTransport;
 
 use crate::cli::arguments::path_or_nothing;
 use crate::cli::sourced::Sourced;
-use crate::cli::token;
+use crate::cli::{hints, token};
 
 #[derive(clap::Args)]
 pub(super) struct ProjectArgs {
@@ -100,12 +100,12 @@ impl Credentials for TokenFile {
 
 impl ClusterArgs {
     pub(super) fn into_access(self) -> anyhow::Result<Access> {
-        let machines = select(self.into_options(), Purpose::Applications, &[])?;
+        let machines = hints::select(self.into_options(), Purpose::Applications, &[])?;
         let cluster_id = machines.remembered.as_ref().and_then(Remembered::id).map(str::to_owned);
         Ok(Access { machines, cluster_id })
     }
 
-    /// The options before [`select`] has completed them.
+    /// The options before [`hints::select`] has completed them.
     pub(crate) fn into_options(self) -> MachineOptions {
         let has_machines_flag = self.machines.as_ref().is_some_and(Sourced::is_explicit);
         MachineOptions {

@@ -22,11 +22,11 @@ mod up;
 use clap::Subcommand;
 use corediscover_fleet::commands;
 use corediscover_fleet::commands::read::may_be_host;
-use corediscover_fleet::commands::selection::{Purpose, select};
+use corediscover_fleet::commands::selection::Purpose;
 use corediscover_scheduler::operations::control::Operation;
 
 use self::machines::MachineArgs;
-use super::Output;
+use super::{Output, hints};
 
 /// Arguments of `fleet`.
 #[derive(clap::Args)]
@@ -139,10 +139,7 @@ impl Command {
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     args.machines.fleetctl.check(output)?;
     let (purpose, hosts) = args.command.selection();
-    let machines = select(args.machines.with_fleetctl_flags()?.into_options(), purpose, hosts)?;
-    if let Some(cluster) = &machines.remembered {
-        output.note_selected(&cluster.name);
-    }
+    let machines = hints::select(args.machines.with_fleetctl_flags()?.into_options(), purpose, hosts)?;
     match args.command {
         Command::Up(args) => up::run(&machines, *args, output),
         Command::Down(args) => down::run(&machines, args, output),

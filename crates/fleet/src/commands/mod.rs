@@ -10,6 +10,7 @@ mod backend;
 pub mod backup;
 mod binaries;
 pub mod cluster;
+pub mod candidates;
 mod connected;
 pub mod doctor;
 pub mod down;

@@ -10,7 +10,7 @@ use corediscover_ssh::model::machines::Target;
 
 use super::expected::{ExpectedCluster, Origin};
 use super::machines::{ListSource, MachineOptions};
-use super::remembered::{CLUSTER_VARIABLE, Clusters, Entry};
+use super::remembered::{CLUSTER_VARIABLE, Clusters, Entry, name_in_environment};
 
 /// What a command needs from the selection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,6 +31,8 @@ pub enum Purpose {
 #[derive(Debug, Clone)]
 pub struct Remembered {
     pub name: String,
+    /// Whether the environment selects it, or there is no other.
+    pub is_default: bool,
     /// Whether a flag or the environment has its name.
     pub(super) is_named: bool,
     pub(super) entry: Entry,
@@ -94,8 +96,9 @@ pub fn select(
             options.expected_cluster.get_or_insert_with(|| ExpectedCluster::new(name, Origin::Default));
         }
     }
+    let is_default = name_in_environment().map_or(clusters.clusters.len() == 1, |variable| variable == name);
     Ok(MachineOptions {
-        remembered: Some(Remembered { name: name.to_owned(), is_named: is_known, entry: entry.clone() }),
+        remembered: Some(Remembered { name: name.to_owned(), is_default, is_named: is_known, entry: entry.clone() }),
         user: options.user.or(login.user),
         identity: if options.identity.is_empty() { login.identity } else { options.identity },
         known_hosts: options.known_hosts.or(login.known_hosts),

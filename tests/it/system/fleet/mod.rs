@@ -20,6 +20,7 @@ mod secure;
 mod selection;
 mod terminal;
 mod together;
+mod tunnel;
 mod units;
 mod up;
 mod wan;
