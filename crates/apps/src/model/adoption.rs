@@ -145,7 +145,7 @@ impl Adoption {
         for container in self.running().filter(|one| !project.services.contains_key(&one.service)) {
             let reason =
                 format!("Compose runs {} on {node}, but this project has no such service", container.name);
-            let fix = "pass the same -f and --profile flags as to Compose, and keep the names of the services. Stop that container only if it is no longer needed";
+            let fix = "pass the same -f and --profile flags as to Compose, and keep the names of the services. If the project does not need that container any more, stop it";
             problems.push(Problem::new(format!("services.{}", container.service), reason, fix));
         }
         problems.extend(self.matches(project).filter_map(|found| self.check(project, &found)));

@@ -25,12 +25,8 @@ pub struct MachineFacts {
 }
 
 impl MachineFacts {
-    /// Prints the text that [`MachineFacts::parse`] reads. `ss` is not installed everywhere.
-    pub const SCRIPT: &'static str = r#"cd /proc/net || exit
-        grep -hs ' 0A ' tcp tcp6 | sed 's/^/tcp /'
-        grep -hs ' 07 ' udp udp6 | sed 's/^/udp /'
-        grep -hs '^listen tcp:' /run/corediscover-proxy/*.cfg
-        docker network ls --format 'network {{.Name}} {{.Label "corediscover.network"}}'"#;
+    /// Prints the text that [`MachineFacts::parse`] reads.
+    pub const SCRIPT: &'static str = include_str!("machine_facts.sh");
 
     pub fn parse(text: &str) -> Self {
         let mut facts = Self::default();

@@ -22,7 +22,7 @@ use crate::model::target::Target;
 use crate::model::translate::UPGRADE;
 use crate::model::{enumerate, machine_request};
 
-/// What the machines have of a project's Compose containers.
+/// The result of searching the machines for a project's Compose containers.
 pub(super) enum Found {
     Nothing,
     Adoptable(Adoption),

@@ -127,7 +127,7 @@ impl<'a> Decider<'a> {
         })
     }
 
-    /// `has_data` tells whether a machine already has data for the path.
+    /// `has_data` is true if a machine already has data for the path.
     fn treatment(&self, path: &Path, choice: Choice, has_data: bool) -> Treatment {
         let users = &self.users[path];
         let services = || users.all.iter().map(|name| &self.project.services[*name]);

@@ -13,7 +13,7 @@ use crate::model::resources::Resource;
 use crate::model::unit::Sharing;
 
 const LABEL_BYTES_MAX: usize = 63;
-/// The label with which a container tells Traefik the network to use.
+/// The label that selects the network through which Traefik connects to a container.
 const TRAEFIK_NETWORK: &str = "traefik.docker.network";
 
 pub(super) fn is_dns_name(name: &str) -> bool {

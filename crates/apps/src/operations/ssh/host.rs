@@ -16,31 +16,9 @@ use crate::model::machine_request::{self, Reports};
 use crate::operations::connection::{Completion, ContainerState, Host};
 use crate::relay::Request;
 
-/// Pulls with the Docker configuration on standard input, if there is one. `/run` is in memory. A new image
-/// gets a tag in the repository `$1`.
-const PULL: &str = r#"directory=$(mktemp -d -p /run) || exit
-    trap 'rm -rf "$directory"' EXIT HUP INT TERM
-    cat > "$directory/config.json"
-    [ ! -s "$directory/config.json" ] || export DOCKER_CONFIG="$directory"
-    repository=$1; shift
-for reference; do :; done
-image_id() { docker image inspect --format '{{.Id}}' -- "$reference" 2> /dev/null; }
-before=$(image_id)
-docker pull --quiet "$@" || exit
-after=$(image_id)
-[ "$after" = "$before" ] || docker tag -- "$reference" "$repository:${after#sha256:}""#;
-
-/// Prints the description of each of these volumes that exists.
-const INSPECT_VOLUMES: &str = r#"volumes=$(docker volume ls --quiet) || exit
-for name; do
-  if printf '%s\n' "$volumes" | grep -qxF -e "$name"; then docker volume inspect --format '{{json .}}' -- "$name" || exit; fi
-done"#;
-
-/// Deletes the volume or path `$1`, unless a container uses the volume.
-const DELETE: &str = r#"case $1 in
-    /*) rm -rf --one-file-system -- "$1" ;;
-    *) docker info > /dev/null && { ! docker volume inspect -- "$1" > /dev/null 2>&1 || docker volume rm -- "$1"; } ;;
-esac"#;
+const PULL: &str = include_str!("pull.sh");
+const INSPECT_VOLUMES: &str = include_str!("inspect_volumes.sh");
+const DELETE: &str = include_str!("delete_store.sh");
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]

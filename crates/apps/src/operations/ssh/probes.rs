@@ -14,18 +14,7 @@ use corediscover_scheduler::model::unit_data::Store;
 use crate::model::machine_facts::MachineFacts;
 use crate::model::pinning::{Findings, FoundCopy};
 
-/// Prints a line for each store: `-` if there is no such data, or else `+` and the running containers that use it.
-/// Unrelated containers often share a directory, so only those of the Compose project `$1` count there.
-const FIND_STORES: &str = r#"volumes=$(docker volume ls --quiet) || exit
-    project=$1; shift
-    users() { echo + $(docker ps --filter "volume=$store" --format '{{.Names}}' "$@"); }
-    has_content() { if [ -d "$1" ]; then [ -n "$(find "$1/" -mindepth 1 -print -quit)" ]; else [ -s "$1" ]; fi; }
-    for store; do
-        case $store in
-            /*) if has_content "$store"; then users --filter "label=com.docker.compose.project=$project"; else echo -; fi ;;
-            *) if printf '%s\n' "$volumes" | grep -qxF -e "$store"; then users; else echo -; fi ;;
-        esac
-    done"#;
+const FIND_STORES: &str = include_str!("find_stores.sh");
 
 /// Runs a script as root on all working machines, and returns each output by the node's name.
 pub(super) fn on_nodes(
