@@ -57,7 +57,7 @@ fn counter_in_a_volume_survives_a_drain_a_removal_and_the_death_of_its_machine<'
 ) -> [&'a Machine; 3] {
     operator.write("db.service", COUNTER);
     let output = operator.run("fleetctl grace 10s; fleetctl start db 2>&1");
-    assert_has(&output, "WARNING: db.service keeps data on its machine (dbdata)");
+    assert_has(&output, "warning: db.service keeps data on its machine (dbdata)");
     let home = holder(machines, "db");
     let [witness, spare, removed] = others(machines, home)[..] else { panic!("there are four machines") };
     let name = &home.name;
@@ -142,7 +142,7 @@ fn move_with_a_follower(operator: &Workstation, home: &Machine, target: &Machine
     let count = home.run(&["cat", file]);
     target.run(&["sh", "-c", &format!("docker volume create dbdata && echo {count} >{file}")]);
     let output = operator.run(&format!("fleetctl stop backup; {unpin} 2>&1; fleetctl start db"));
-    assert_has(&output, &format!("WARNING: backup.service keeps data on {}", home.name));
+    assert_has(&output, &format!("warning: backup.service keeps data on {}", home.name));
     assert_eq!(increment(target), "7");
 }
 

@@ -88,7 +88,7 @@ impl LeftBehind {
         };
         let place = node.as_deref().unwrap_or("its machine");
         format!(
-            "WARNING: no service mounts {store} any more. It stays on {place}. To keep using it, {advice}"
+            "warning: no service mounts {store} any more. It stays on {place}. To keep using it, {advice}"
         )
     }
 }

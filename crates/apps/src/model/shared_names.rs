@@ -33,7 +33,7 @@ pub fn notes(target: &Target, snapshot: &Snapshot) -> BTreeSet<String> {
             notes.insert(format!("note: {application} shares the network {network} with {other}, so their containers there can reach each other"));
             notes.extend(names(unit.service, theirs, network).intersection(&own).map(|name| {
                 format!(
-                    "WARNING: {other} also has the name {name}, in the network {network}. A container reaches the {name} of its own \
+                    "warning: {other} also has the name {name}, in the network {network}. A container reaches the {name} of its own \
                      application if they have a network in common. To avoid any doubt, rename one of them"
                 )
             }));

@@ -91,7 +91,7 @@ impl ReplicaRow {
         let output = self.container.as_ref().and_then(|container| container.check_output.as_deref());
         let output: String =
             output.unwrap_or_default().lines().map(|line| format!("\n  | {}", visible(line))).collect();
-        Some(format!("WARNING: {}: {}{output}\nhint: {advice}", label(unit), visible(reason)))
+        Some(format!("warning: {}: {}{output}\nhint: {advice}", label(unit), visible(reason)))
     }
 
     pub fn all(application: &str, snapshot: &Snapshot) -> Vec<Self> {

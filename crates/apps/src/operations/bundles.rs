@@ -48,7 +48,7 @@ pub(super) fn send(
     }
     for node in snapshot.overview.machines.keys().filter(|node| !nodes.contains_key(*node)) {
         reporter.console.note(&format!(
-            "WARNING: {node} cannot be reached, so it may lack the files of {application}. Repeat this command when it is back"
+            "warning: {node} cannot be reached, so it may lack the files of {application}. Repeat this command when it is back"
         ));
     }
     Ok(())
@@ -71,7 +71,7 @@ pub(super) fn prune(
     let call = Call::KeepBundles { application: application.to_owned(), versions };
     for (node, host) in remote.nodes(&snapshot.overview) {
         if let Err(error) = host.call(&call, &[]) {
-            console.note(&format!("WARNING: the files of old versions stay on {node}: {}", causes(&error)));
+            console.note(&format!("warning: the files of old versions stay on {node}: {}", causes(&error)));
         }
     }
 }

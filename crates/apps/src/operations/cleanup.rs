@@ -118,7 +118,7 @@ pub(super) fn remove_versions(
         let request = machine_request::Request::RemoveImages { images: pulled.into_iter().collect() };
         for (node, host) in remote.nodes(&snapshot.overview) {
             if let Err(error) = host.containers(&request) {
-                console.note(&format!("WARNING: unused images stay on {node}: {}", causes(&error)));
+                console.note(&format!("warning: unused images stay on {node}: {}", causes(&error)));
             }
         }
     }

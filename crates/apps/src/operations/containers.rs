@@ -71,7 +71,7 @@ pub(super) fn changed_file_warning(
     ChangedFile { unit, service, node, target }: &ChangedFile,
 ) -> String {
     format!(
-        "WARNING: {} has changed the sent file {target}, which is not data. Its next container starts without the changes, \
+        "warning: {} has changed the sent file {target}, which is not data. Its next container starts without the changes, \
          which stay in {}/{service} on {node}",
         label(unit),
         sent_directory(application)
@@ -92,6 +92,6 @@ pub(super) fn warn_about_changed_files(
                 console.note(&changed_file_warning(application, file));
             }
         }
-        Err(error) => console.note(&format!("WARNING: cannot check for changed files: {}", causes(&error))),
+        Err(error) => console.note(&format!("warning: cannot check for changed files: {}", causes(&error))),
     }
 }

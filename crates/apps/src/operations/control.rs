@@ -199,7 +199,7 @@ fn sign_stand_ins(
     Signed::new(remote, &snapshot.overview, wanted.into_iter(), &Sealer::default(), console).unwrap_or_else(
         |error| {
             console.note(&format!(
-                "WARNING: a service with one replica is unavailable while it restarts: {}",
+                "warning: a service with one replica is unavailable while it restarts: {}",
                 causes(&error)
             ));
             for restart in restarts.values_mut() {

@@ -74,7 +74,7 @@ impl DataCheck<'_> {
             let surprising = copies.iter().filter(|(_, copy)| copy.is_outdated || self.adoption.is_none());
             warnings.extend(surprising.map(|(node, copy)| {
                 if copy.is_outdated {
-                    format!("WARNING: {node} has an outdated copy of {store} from before a move, which is not used")
+                    format!("warning: {node} has an outdated copy of {store} from before a move, which is not used")
                 } else {
                     format!("note: {store} already exists on {node}")
                 }
@@ -105,7 +105,7 @@ impl DataCheck<'_> {
             if (machine.presence == Presence::Dead && !has_kept_path) || injected!(UnreachableMachineIgnored)
             {
                 warnings.push(format!(
-                    "WARNING: {node} is down, so it cannot be searched for an existing {store}"
+                    "warning: {node} is down, so it cannot be searched for an existing {store}"
                 ));
             } else if group.meets_constraints(self.snapshot, node) {
                 let service = group.services().next().unwrap_or_default();
@@ -198,7 +198,7 @@ impl DataCheck<'_> {
             report.obstacle.is_some() && matches!(report.state, CopyState::Current | CopyState::Outdated);
         if self.is_waived(group) {
             warnings.push(match report.has_content {
-                Some(false) => format!("WARNING: {node} has no data in {store}, so it starts empty"),
+                Some(false) => format!("warning: {node} has no data in {store}, so it starts empty"),
                 _ => format!("note: the data that {node} has in {store} is used from now on"),
             });
         } else if !is_unrecorded && (first_content.is_none() || is_lost) {

@@ -141,7 +141,7 @@ pub fn run(
     if let Err(error) =
         remote.cluster.overview().and_then(|overview| submission::destroy(&remote, &overview, [unit.clone()]))
     {
-        console.note(&format!("WARNING: cannot destroy {unit}: {}", causes(&error)));
+        console.note(&format!("warning: cannot destroy {unit}: {}", causes(&error)));
     }
     result
 }

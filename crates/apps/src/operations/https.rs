@@ -35,7 +35,7 @@ pub(super) fn secure(
     request(remote, names, reporter).unwrap_or_else(|error| {
         reporter
             .console
-            .note(&format!("WARNING: cannot request certificates for the routes: {}", causes(&error)));
+            .note(&format!("warning: cannot request certificates for the routes: {}", causes(&error)));
         BTreeSet::new()
     })
 }
@@ -111,7 +111,7 @@ fn request(
     }
     for name in names {
         match problem(&report, &name) {
-            Some(problem) => reporter.console.note(&format!("WARNING: {problem}")),
+            Some(problem) => reporter.console.note(&format!("warning: {problem}")),
             None => drop(secured.insert(name)),
         }
     }

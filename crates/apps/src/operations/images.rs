@@ -334,7 +334,7 @@ impl<'a> Images<'a> {
         connection.push_images(&missing, console)?;
         for node in overview.machines.keys().filter(|node| !is_online(overview, node)) {
             console.note(&format!(
-                "WARNING: {node} is down, so it cannot run the new images. Repeat this command when it is back"
+                "warning: {node} is down, so it cannot run the new images. Repeat this command when it is back"
             ));
         }
         let is_reported = |overview: &Overview| {

@@ -65,7 +65,7 @@ pub fn ps(
             }
             Err(error) => {
                 warnings
-                    .push(format!("WARNING: cannot inspect the containers on {node}: {}", causes(&error)));
+                    .push(format!("warning: cannot inspect the containers on {node}: {}", causes(&error)));
             }
         }
     }
@@ -73,7 +73,7 @@ pub fn ps(
         UnitName::parse(unit).is_some_and(|name| name.application == application && services.is_empty())
     });
     warnings.extend(
-        stopping.map(|unit| format!("WARNING: {} was removed, but it is still stopping", label(unit))),
+        stopping.map(|unit| format!("warning: {} was removed, but it is still stopping", label(unit))),
     );
     for row in &mut rows {
         let report = row.machine.as_ref().and_then(|node| reports.get(node)?.get(&row.unit));

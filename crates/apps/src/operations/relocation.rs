@@ -118,7 +118,7 @@ fn check_target(
                 "create it there with `docker network create`",
             ));
         }
-        console.note(&format!("WARNING: {reason}. The move copies only the data that is written"));
+        console.note(&format!("warning: {reason}. The move copies only the data that is written"));
     }
     Ok(())
 }

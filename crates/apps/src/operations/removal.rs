@@ -133,7 +133,7 @@ fn note_leftovers(
     for (store, holders) in remote.find_stores(&snapshot.overview, application, &stores.collect())? {
         let nodes = holders.into_keys().collect::<Vec<_>>().join(", ");
         reporter.console.note(&format!(
-            "WARNING: {store} still exists on {nodes}. Delete it there if you do not need it. A new deployment uses \
+            "warning: {store} still exists on {nodes}. Delete it there if you do not need it. A new deployment uses \
              the current copy, but never one that a move has left behind"
         ));
     }

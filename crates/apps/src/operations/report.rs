@@ -109,7 +109,7 @@ impl Checked {
         self.warnings.iter().chain(&self.plan.warnings).for_each(|warning| reporter.console.note(warning));
         for (service, problem) in &self.plan.unavailable {
             reporter.console.note(&format!(
-                "WARNING: {service} is left as it is: {}\nhint: {}",
+                "warning: {service} is left as it is: {}\nhint: {}",
                 problem.reason, problem.fix
             ));
         }
@@ -179,7 +179,7 @@ impl Checked {
         for (node, machine) in remote.nodes(&self.snapshot.overview) {
             if machine.runs_proxy() == Some(false) && adopted != Some(&node) {
                 reporter.console.note(&format!(
-                    "WARNING: the proxy is not running on {node}, so the routes and ports do not work there. \
+                    "warning: the proxy is not running on {node}, so the routes and ports do not work there. \
                      Run `corediscover doctor` on that machine"
                 ));
             }

@@ -215,7 +215,7 @@ impl Checked {
                 Err(cause) => {
                     let (outcome, cause) = (self.revision.outcome.word(), hint::causes(&cause));
                     reporter.console.note(&format!(
-                        "WARNING: cannot read the state after revision {} ({outcome}): {cause}",
+                        "warning: cannot read the state after revision {} ({outcome}): {cause}",
                         self.revision.number
                     ));
                     let document = json!({"application": self.application(), "revision": self.revision.number, "outcome": self.revision.outcome, "error": error});
@@ -248,13 +248,13 @@ impl Checked {
                 driver
                     .reporter
                     .console
-                    .note(&format!("WARNING: Compose's containers are stopped\nhint: {resume}"));
+                    .note(&format!("warning: Compose's containers are stopped\nhint: {resume}"));
             }
             _ => {
                 if let Err(error) = takeover.give_back(driver, self.request.timeout) {
                     let cause = hint::causes(&error);
                     driver.reporter.console.note(&format!(
-                        "WARNING: the return to Compose is incomplete: {cause}\nhint: {resume}"
+                        "warning: the return to Compose is incomplete: {cause}\nhint: {resume}"
                     ));
                 }
             }
@@ -316,7 +316,7 @@ impl Checked {
             driver
                 .reporter
                 .console
-                .note(&format!("WARNING: cannot remove old versions: {}", hint::causes(&error)));
+                .note(&format!("warning: cannot remove old versions: {}", hint::causes(&error)));
         }
         Ok(reason)
     }

@@ -58,7 +58,7 @@ pub(super) fn pull(
                 Ok(Completion::Succeeded) => needed -= 1,
                 Ok(Completion::Failed(error)) | Err(error) => {
                     reporter.console.note(&format!(
-                        "WARNING: {node} cannot pull {}, so {name} may need the registry if a machine fails: {}",
+                        "warning: {node} cannot pull {}, so {name} may need the registry if a machine fails: {}",
                         image.source,
                         causes(&error)
                     ));

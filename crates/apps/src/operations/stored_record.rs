@@ -60,7 +60,7 @@ pub(super) fn all(
     for entry in remote.get::<Vec<Entry>>(&format!("/v1/kv/{PREFIX}"), &["recurse"])? {
         match entry.record() {
             Ok(record) => drop(records.insert(entry.key.trim_start_matches(PREFIX).to_owned(), record)),
-            Err(error) => console.note(&format!("WARNING: {}", causes(&error))),
+            Err(error) => console.note(&format!("warning: {}", causes(&error))),
         }
     }
     Ok(records)

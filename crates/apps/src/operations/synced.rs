@@ -55,11 +55,11 @@ impl Checked {
             match host.call(&Call::FinishSync { application: application.to_owned(), units }, &[]) {
                 Ok(reply) => {
                     for warning in reply.unwrap_or_default().warnings {
-                        console.note(&format!("WARNING: {node}: {}", visible(&warning)));
+                        console.note(&format!("warning: {node}: {}", visible(&warning)));
                     }
                 }
                 Err(error) => console
-                    .note(&format!("WARNING: cannot check the synced files on {node}: {}", causes(&error))),
+                    .note(&format!("warning: cannot check the synced files on {node}: {}", causes(&error))),
             }
         }
     }

@@ -114,7 +114,7 @@ impl Checked {
             driver.reporter.line(&format!("{application} runs revision {} again.", previous.number));
         } else {
             driver.reporter.console.note(&format!(
-                "WARNING: the new version of {} stays, because it may have changed its data. \
+                "warning: the new version of {} stays, because it may have changed its data. \
                  To return to the old one, run `corediscover app -p {application} rollback`",
                 newer.join(", ")
             ));

@@ -104,7 +104,7 @@ pub fn cat(cluster: &Cluster<'_>, names: &[String], output: &mut dyn Console) ->
         output.data(&file.text)?;
         if !signing_keys(file, &overview.cluster).is_ok_and(|keys| keys.iter().all(is_allowed)) {
             output.note(&format!(
-                "WARNING: no allowed signer has signed this text of {name}; review it before you submit it"
+                "warning: no allowed signer has signed this text of {name}; review it before you submit it"
             ));
         }
     }

@@ -130,7 +130,7 @@ pub(super) fn evacuate(
     let mut remaining = until_empty(cluster, nodes, Drain::Move, unpin, wait, output)?;
     if force {
         for line in &remaining {
-            output.note(&format!("WARNING: {line}"));
+            output.note(&format!("warning: {line}"));
         }
         remaining = until_empty(cluster, nodes, Drain::Force, &[], wait, output)?;
     }

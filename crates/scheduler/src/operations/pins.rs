@@ -86,7 +86,7 @@ fn check_unplaced(
         ));
     }
     for (name, reasons) in unplaced {
-        output.note(&format!("WARNING: {name} loses its machine because of the new rules, and {reasons}"));
+        output.note(&format!("warning: {name} loses its machine because of the new rules, and {reasons}"));
     }
     Ok(())
 }
@@ -108,7 +108,7 @@ pub fn before_submission(
             ));
         } else if !volumes.is_empty() {
             output.note(&format!(
-                "WARNING: {name} keeps data on its machine ({volumes}), and starts without that data when it moves. {RULE_ADVICE}"
+                "warning: {name} keeps data on its machine ({volumes}), and starts without that data when it moves. {RULE_ADVICE}"
             ));
         }
     }
@@ -149,7 +149,7 @@ pub(super) fn before_unloading(
         let metadata = overview.machines.get(node).map(|machine| &machine.metadata);
         let hostname = metadata.and_then(|metadata| metadata.get(HOSTNAME_KEY)).unwrap_or(node);
         output.note(&format!(
-            "WARNING: {name} leaves data on {node} ({volumes}), and may start on another machine next time. To \
+            "warning: {name} leaves data on {node} ({volumes}), and may start on another machine next time. To \
              return it to that data, add MachineMetadata=hostname={hostname} and Pinned=true to [X-Fleet] in the \
              file of {leader}, and run `corediscover fleet start --replace {}`",
             quote(leader)
@@ -219,7 +219,7 @@ pub(super) fn before_departure(
     }
     if force || risks.is_empty() {
         for risk in risks {
-            output.note(&format!("WARNING: {risk}; because of --force, it moves without its data"));
+            output.note(&format!("warning: {risk}; because of --force, it moves without its data"));
         }
         return Ok(changes);
     }

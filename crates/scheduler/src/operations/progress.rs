@@ -97,7 +97,7 @@ fn note_caveats(cluster: &Cluster<'_>, overview: &Overview, name: &str, output: 
     for (node, copy) in unit.current() {
         if !is_online(overview, node) {
             output.note(&format!(
-                "WARNING: {node} sends no heartbeats, so {name} changes there only when it returns"
+                "warning: {node} sends no heartbeats, so {name} changes there only when it returns"
             ));
         } else if copy.state.has_finished() || detail::cause(&copy.state.detail) == NOT_RUNNING {
             output.note(&format!(
@@ -106,14 +106,14 @@ fn note_caveats(cluster: &Cluster<'_>, overview: &Overview, name: &str, output: 
         }
     }
     if let Some(reasons) = overview.skip_reasons(name) {
-        output.note(&format!("WARNING: {name} is missing on some machines, until they fit: {reasons}"));
+        output.note(&format!("warning: {name} is missing on some machines, until they fit: {reasons}"));
     }
     // systemd starts a socket with `Accept=yes` even without its template, and then fails at the first connection.
     if unit.desired == Phase::Launched
         && name.rsplit('.').next() == Some("socket")
         && let Some(advice) = companion_advice(cluster, overview, name)
     {
-        output.note(&format!("WARNING: {advice}"));
+        output.note(&format!("warning: {advice}"));
     }
 }
 

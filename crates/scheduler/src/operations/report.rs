@@ -20,7 +20,7 @@ pub fn report_failure(name: &str, error: &anyhow::Error, output: &mut dyn Consol
 /// Prints the problems that fleetctl's tables have no column for.
 pub fn note_alarms(overview: &Overview, output: &mut dyn Console) {
     for alarm in &overview.alarms {
-        output.note(&format!("WARNING: {}: {}", alarm.message, indented(&expanded(&alarm.cause))));
+        output.note(&format!("warning: {}: {}", alarm.message, indented(&expanded(&alarm.cause))));
     }
     for (node, machine) in overview.machines.iter().filter(|(_, machine)| !machine.unmanaged.is_empty()) {
         let names: Vec<&str> = machine.unmanaged.iter().map(String::as_str).collect();

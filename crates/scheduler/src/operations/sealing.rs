@@ -94,10 +94,10 @@ pub fn warn_if_open(cluster: &Cluster<'_>, output: &mut dyn Console) {
     match cluster.send::<SecurityStatus>(&Request::Security) {
         Ok(status) if status.default_policy == Level::Deny => {}
         Ok(_) => output.note(&format!(
-            "WARNING: the cluster is not in secure mode, so {risk}. Run `corediscover fleet secure`"
+            "warning: the cluster is not in secure mode, so {risk}. Run `corediscover fleet secure`"
         )),
         Err(error) => output.note(&format!(
-            "WARNING: cannot check for secure mode, without which {risk}: {}",
+            "warning: cannot check for secure mode, without which {risk}: {}",
             causes(&error)
         )),
     }

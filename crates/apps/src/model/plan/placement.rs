@@ -203,7 +203,7 @@ impl Locator<'_> {
         for node in nodes {
             let missing = locations.missing_on(node, &needed);
             warnings.extend(
-                missing.map(|resource| format!("WARNING: {name} runs on {node}, which lacks {resource}")),
+                missing.map(|resource| format!("warning: {name} runs on {node}, which lacks {resource}")),
             );
         }
         for wanted in part.replicas.iter_mut().filter(|wanted| !wanted.is_stored) {

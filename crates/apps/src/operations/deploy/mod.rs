@@ -177,7 +177,7 @@ fn confirm(checked: &Checked, builder: &dyn Builder, reporter: &mut Reporter<'_>
         );
         let answer = reporter
             .console
-            .confirm(&format!("WARNING: {doubt}. It would get that application's volumes. Continue?"));
+            .confirm(&format!("warning: {doubt}. It would get that application's volumes. Continue?"));
         if !answer.unwrap_or(replacement != Replacement::All) {
             return Err(fault(
                 doubt,

@@ -95,7 +95,7 @@ impl<'a> Translator<'a> {
             Release::Current
         } else if !outdated.is_empty() && !earlier.iter().any(|version| version.is_lasting) {
             console.note(&format!(
-                "WARNING: as with release 0.4, each start creates a new container, because of the release on {}; {UPGRADE}",
+                "warning: as with release 0.4, each start creates a new container, because of the release on {}; {UPGRADE}",
                 outdated.join(", ")
             ));
             Release::WithoutLastingContainers

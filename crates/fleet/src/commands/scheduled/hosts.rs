@@ -142,7 +142,7 @@ impl Hosts for SshHosts<'_> {
                     ));
                 }
                 output.note(&format!(
-                    "WARNING: {store} is mounted read-only, but neither {from} nor {to} has it"
+                    "warning: {store} is mounted read-only, but neither {from} nor {to} has it"
                 ));
             }
         }

@@ -68,7 +68,7 @@ impl Workstation {
                 // An operator who has the unit file but not its secrets can still start the stored version.
                 Err(error) if !replace && is_stored(cluster, unit)? => {
                     let (name, cause) = (&unit.name, causes(&error));
-                    output.note(&format!("WARNING: {name}: using the version in the cluster: {cause}"));
+                    output.note(&format!("warning: {name}: using the version in the cluster: {cause}"));
                     unit.file = None;
                 }
                 Err(error) => {
@@ -102,7 +102,7 @@ impl Workstation {
             read
         };
         let warnings = usage::check(name, text, &attachments)?;
-        notes.extend(warnings.iter().map(|warning| format!("WARNING: {}: {warning}", path.display())));
+        notes.extend(warnings.iter().map(|warning| format!("warning: {}: {warning}", path.display())));
         unit.attachments = has_declarations(text).then_some(attachments);
         Ok(notes)
     }

@@ -83,14 +83,14 @@ impl<'a, 'b> Attempt<'a, 'b> {
             output.note(&format!("  {store}"));
         }
         for doubt in &plan.doubts {
-            output.note(&format!("WARNING: {doubt}; only the data above is copied"));
+            output.note(&format!("warning: {doubt}; only the data above is copied"));
         }
         for warning in &plan.warnings {
-            output.note(&format!("WARNING: {warning}"));
+            output.note(&format!("warning: {warning}"));
         }
         if is_drained(overview, from) {
             output.note(&format!(
-                "WARNING: {from} is drained. If the move fails, the units stay down until `corediscover fleet undrain {from}`"
+                "warning: {from} is drained. If the move fails, the units stay down until `corediscover fleet undrain {from}`"
             ));
         }
     }
@@ -214,7 +214,7 @@ impl Mover<'_> {
             self.hosts.connect(overview, to, self.output).and_then(|()| self.hosts.discard(plan))
         {
             self.output.note(&format!(
-                "WARNING: a partial copy may remain on {to} until the next move there: {}",
+                "warning: a partial copy may remain on {to} until the next move there: {}",
                 causes(&error)
             ));
         }

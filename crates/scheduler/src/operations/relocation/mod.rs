@@ -181,7 +181,7 @@ impl Mover<'_> {
         let connected = self.hosts.connect(overview, node, self.output);
         if let Err(error) = connected.and_then(|()| self.hosts.guard(node, &request)) {
             self.output
-                .note(&format!("WARNING: cannot mark the copy on {node} as outdated: {}", causes(&error)));
+                .note(&format!("warning: cannot mark the copy on {node} as outdated: {}", causes(&error)));
         }
     }
 }

@@ -79,7 +79,7 @@ impl Mover<'_> {
             self.output.note(&format!("note: no data was copied from {from}"));
         }
         for warning in warnings {
-            self.output.note(&format!("WARNING: {warning}"));
+            self.output.note(&format!("warning: {warning}"));
         }
         if let Some(node) = to.as_ref().filter(|_| may_move) {
             self.retire_copy(overview, &from, &abandoned, node);
@@ -104,13 +104,13 @@ impl Mover<'_> {
             Err(error) => {
                 return self
                     .output
-                    .note(&format!("WARNING: cannot check the data on {node}: {}", causes(&error)));
+                    .note(&format!("warning: cannot check the data on {node}: {}", causes(&error)));
             }
         };
         for (store, report) in stores.iter().zip(reports) {
             if let Some(reason) = report.obstacle {
                 self.output.note(&format!(
-                    "WARNING: on {node}, {reason}. Mount the disk, or remove it from /etc/fstab if it is gone for good"
+                    "warning: on {node}, {reason}. Mount the disk, or remove it from /etc/fstab if it is gone for good"
                 ));
                 continue;
             }
@@ -119,7 +119,7 @@ impl Mover<'_> {
                     self.output.note(&format!("note: {node} has data in {store}, which is used from now on"));
                 }
                 Some(false) => {
-                    self.output.note(&format!("WARNING: {node} has no data in {store}, so it starts empty"));
+                    self.output.note(&format!("warning: {node} has no data in {store}, so it starts empty"));
                 }
                 None => {}
             }
