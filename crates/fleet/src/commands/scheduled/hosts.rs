@@ -1,11 +1,9 @@
 //! Runs the steps of `fleet move` on its two machines over SSH.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Context as _, anyhow};
-use corediscover_base::metadata::Metadata;
 use corediscover_base::shell::quote;
 use corediscover_base::unit_file::unit_options;
 use corediscover_base::unit_name::is_template;
@@ -28,6 +26,7 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 
 use crate::Machine;
 use crate::commands::connected::Fleet;
+use crate::commands::locate::{is_silent, unlisted};
 use crate::commands::machines::{MachineOptions, SelectedMachines};
 use crate::data::DataCopy;
 
@@ -83,19 +82,23 @@ impl Hosts for SshHosts<'_> {
         };
         if !self.machines().any(is_node) && self.options.has_list() && !self.has_tried_list {
             self.has_tried_list = true;
-            self.reach(self.options.targets()?.targets, output)?;
+            let mut targets = self.options.targets()?.targets;
+            // A dead machine is worth a timeout only if the command needs it.
+            let dead = overview.machines.iter().filter(|(other, view)| *other != node && is_silent(view));
+            for (other, view) in dead {
+                targets.retain(|target| target.host != *other && target.host != view.address);
+            }
+            self.reach(targets, output)?;
         }
-        // The table is not trusted, and a host name could reach a `ProxyCommand`.
-        if !self.machines().any(is_node) && view.address.parse::<IpAddr>().is_ok() {
-            let target = Target {
-                name: view.address.clone(),
-                user: self.machines().next().map(|machine| machine.connection.user.clone()),
-                host: view.address.clone(),
-                port: self.options.ssh_port,
-                vagrant: None,
-                metadata: Metadata::new(),
-            };
-            self.reach(vec![target], output)?;
+        if !self.machines().any(is_node) && is_silent(view) {
+            return Err(fault(
+                format!("cannot reach {node}, whose state in the cluster is {}", view.presence.word()),
+                "bring the machine back. If SSH still works there, name it with --machines",
+            ));
+        }
+        if !self.machines().any(is_node) {
+            let reached = unlisted::reach(&[node], self.machines().next(), overview, self.options, output)?;
+            self.more.extend(reached.machines);
         }
         let at = self.machines().position(is_node).ok_or_else(|| {
             fault(

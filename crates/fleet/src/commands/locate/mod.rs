@@ -1,19 +1,19 @@
 //! Finds and connects to the machines for `ssh`, `exec`, `status` and `journal`. The scheduler provides the addresses
 //! of the machines that are not listed.
 
-use std::collections::BTreeSet;
-use std::net::IpAddr;
+pub(super) mod unlisted;
 
-use corediscover_base::metadata::Metadata;
-use corediscover_catalog::schedule::overview::Overview;
+use std::collections::BTreeSet;
+
+use corediscover_catalog::schedule::overview::{MachineView, Overview};
+use corediscover_catalog::schedule::rows::Presence;
 use corediscover_host::console::Console;
 use corediscover_host::hint::fault;
 use corediscover_scheduler::operations::cluster::Cluster;
 use corediscover_scheduler::operations::report::report_failure;
-use corediscover_ssh::model::machines::Target;
 
 use super::connected::Fleet;
-use super::machines::{MachineOptions, SelectedMachines};
+use super::machines::MachineOptions;
 use crate::Machine;
 use crate::model::journal::filters::selects;
 use crate::model::schedule::{holders, whole_name};
@@ -30,6 +30,11 @@ pub(super) fn is_called(machine: &Machine, name: &str) -> bool {
 pub(super) fn is_id_prefix(id: &str, name: &str) -> bool {
     let prefix = name.trim_end_matches('.');
     !prefix.is_empty() && id.starts_with(prefix)
+}
+
+/// Whether the cluster gets no response even from the machine's kernel, so that SSH would only time out.
+pub(super) fn is_silent(view: &MachineView) -> bool {
+    matches!(view.presence, Presence::Rebooting | Presence::Unreachable | Presence::Dead)
 }
 
 pub(super) fn unknown_unit() -> anyhow::Error {
@@ -129,30 +134,23 @@ pub(super) fn connect(
     hosts: &[String],
     output: &mut dyn Console,
 ) -> anyhow::Result<()> {
-    let user = fleet.machines.first().map(|machine| machine.connection.user.clone());
-    let targets = nodes(overview, units, hosts)
-        .into_iter()
-        .filter_map(|node| overview.machines.get(node))
-        .filter(|view| fleet.machines.iter().all(|machine| machine.survey.machine_id != view.machine_id))
-        // The table is not trusted, and a host name could reach a `ProxyCommand`.
-        .filter(|view| view.address.parse::<IpAddr>().is_ok())
-        .map(|view| Target {
-            name: view.address.clone(),
-            user: user.clone(),
-            host: view.address.clone(),
-            port: options.ssh_port,
-            vagrant: None,
-            metadata: Metadata::new(),
-        })
-        .collect();
-    let more = Fleet::reach_these(&SelectedMachines { targets, failed: Vec::new() }, options, output)?;
-    for (node, view) in overview.machines.iter().filter(|(_, view)| more.failed.contains(&view.address)) {
-        output.note(&format!(
-            "note: {} is the cluster address of {node}. Name that machine with --machines, pass a jump host with \
-             --tunnel, or use `systemctl status` and `journalctl -u` there",
-            view.address
-        ));
+    let mut missing = Vec::new();
+    for node in nodes(overview, units, hosts) {
+        let Some(view) = overview.machines.get(node) else { continue };
+        if fleet.machines.iter().any(|machine| machine.survey.machine_id == view.machine_id) {
+            continue;
+        }
+        if is_silent(view) {
+            output.note(&format!(
+                "note: skipping {node}, whose state in the cluster is {}. To try it anyway, name it with --machines",
+                view.presence.word()
+            ));
+            fleet.failed.push(view.address.clone());
+        } else {
+            missing.push(node.as_str());
+        }
     }
+    let more = unlisted::reach(&missing, fleet.machines.first(), overview, options, output)?;
     fleet.machines.extend(more.machines);
     fleet.failed.extend(more.failed);
     // The node name and the cluster address may differ from the names that SSH shows.
