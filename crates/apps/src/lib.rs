@@ -21,6 +21,7 @@
 //! |---|---|
 //! | a version of a service | the inactive unit `app.APP.SERVICE@VERSION.service`, which keeps its attachments for a rollback |
 //! | a replica | a copy of that unit, named `…@VERSION-NUMBER.service`, or `…@NUMBER.service` if it is updated in place |
+//! | a stopped replica | its unit, which is loaded instead of launched |
 //! | the machine of a volume | the pin of the inactive unit `app-data.APP@DIGEST.service`, which outlives the services; the pin even outlives `app rm --volumes` |
 //! | the identity and generation of a volume | the scheduler's guard on that machine |
 //! | the choices about local paths, and the places of adopted data | the units of the versions, and those of the volumes' machines |
@@ -44,7 +45,7 @@
 //! The operations reach the machines through the traits in `operations/connection.rs`, and get the time, random numbers
 //! and signals from `operations/process.rs`. A new command on a machine needs a trait method, with one implementation in
 //! `operations/ssh` and one in `operations/tests/simulation`, which describes the cluster in memory. Only `app exec`, `run`,
-//! `logs` and `move` use SSH directly.
+//! `logs`, `cp`, `stats` and `move` use SSH directly.
 //!
 //! # Adding a Compose key
 //!

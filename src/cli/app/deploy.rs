@@ -7,6 +7,7 @@ use corediscover_apps::model::local::Choice;
 use corediscover_apps::operations::Reporter;
 use corediscover_apps::operations::deploy::{self, ImageOptions, Options};
 
+use super::hints;
 use super::options::{ClusterArgs, ProjectArgs, WaitArgs};
 use crate::cli::Output;
 
@@ -95,10 +96,8 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         choices,
         timeout: wait.duration()?,
     };
-    deploy::run(
-        &cluster.into_access()?,
-        &project.into_options(),
-        &options,
-        &mut Reporter { console: output, json },
-    )
+    let (access, project) = (cluster.into_access()?, project.into_options());
+    hints::for_project(&project, output, |console| {
+        deploy::run(&access, &project, &options, &mut Reporter { console, json })
+    })
 }

@@ -1,6 +1,8 @@
 //! `corediscover app`: inspects and changes the applications that `deploy` has started.
 
+mod containers;
 pub(super) mod deploy;
+mod hints;
 mod machine;
 mod options;
 
@@ -9,14 +11,16 @@ use std::io::IsTerminal as _;
 use corediscover_apps::model::container::OneOff;
 use corediscover_apps::model::translate::check_application;
 use corediscover_apps::operations::control::Control;
-use corediscover_apps::operations::{Reporter, enter, inspect, removal};
+use corediscover_apps::operations::{Access, Reporter, enter, inspect, removal};
 use corediscover_apps::workstation::{Compose, ProjectOptions};
 use corediscover_base::unit_file::words;
 use corediscover_fleet::commands::journal;
 use corediscover_fleet::commands::scheduled::MoveRequest;
+use corediscover_host::console::Console;
 use corediscover_host::hint::{causes, fault};
 use corediscover_scheduler::model::relocation::NamedData;
 
+use self::containers::{CopyArgs, StatsArgs};
 use self::options::{ClusterArgs, ProjectArgs, WaitArgs};
 use super::Output;
 
@@ -87,6 +91,30 @@ enum ApplicationCommand {
         rm: bool,
         #[command(flatten)]
         process: ProcessArgs,
+    },
+    /// Copy files between a service's containers and this computer.
+    Cp(CopyArgs),
+    /// Show the CPU, memory, network and disk usage of each replica.
+    Stats(StatsArgs),
+    /// Stop services until `app start` or the next deployment. Their containers and data stay.
+    Stop {
+        /// Services to stop [default: all].
+        services: Vec<String>,
+        /// Kill a container after this many seconds, which must not exceed its `stop_grace_period`.
+        #[arg(long, short = 't', value_name = "SECONDS")]
+        time: Option<u32>,
+        #[command(flatten)]
+        wait: WaitArgs,
+    },
+    /// Start stopped services and their dependencies, and wait until they are healthy. No job runs.
+    Start {
+        /// Services to start [default: all].
+        services: Vec<String>,
+        /// Compose's flag, which describes what always happens.
+        #[arg(long = "wait", hide = true)]
+        waits: bool,
+        #[command(flatten)]
+        wait: WaitArgs,
     },
     /// Change the number of replicas, until the next deployment.
     Scale {
@@ -237,8 +265,17 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         project.name = Some(name.clone());
     }
     let (access, application) = (&args.cluster.into_access()?, &application_name(&project)?);
+    hints::for_project(&project, output, |console| run_on(access, application, command, console))
+}
+
+fn run_on(
+    access: &Access,
+    application: &str,
+    command: ApplicationCommand,
+    console: &mut dyn Console,
+) -> anyhow::Result<u8> {
     let control = |wait: &WaitArgs| wait.duration().map(|timeout| Control { access, application, timeout });
-    let reporter = &mut Reporter { console: output, json: false };
+    let reporter = &mut Reporter { console, json: false };
     match command {
         ApplicationCommand::Ps { services, format } => {
             reporter.json = format.json;
@@ -267,6 +304,10 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             let command = OneOff { entrypoint: entrypoint.as_deref().map(words), ..command };
             enter::run(access, application, &service, &command, reporter.console)
         }
+        ApplicationCommand::Cp(args) => args.run(access, application, reporter.console),
+        ApplicationCommand::Stats(args) => args.run(access, application, reporter.console),
+        ApplicationCommand::Stop { services, time, wait } => control(&wait)?.stop(&services, time, reporter),
+        ApplicationCommand::Start { services, wait, .. } => control(&wait)?.start(&services, reporter),
         ApplicationCommand::Scale { counts, wait } => control(&wait)?.scale(&counts, reporter),
         ApplicationCommand::Restart { services, wait } => control(&wait)?.restart(&services, reporter),
         ApplicationCommand::Rollback { revision, wait } => control(&wait)?.rollback(revision, reporter),

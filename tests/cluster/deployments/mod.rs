@@ -11,6 +11,7 @@ mod documented;
 mod failures;
 mod image_store;
 mod lifecycle;
+mod operating;
 mod outcomes;
 mod postgres;
 mod project;

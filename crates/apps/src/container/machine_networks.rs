@@ -42,7 +42,7 @@ pub(super) async fn provide(docker: &Docker, networks: &[MachineNetwork]) -> any
             if !is_own || docker.remove_network(name).await.is_err() {
                 return Err(fault(
                     format!("this machine has a network {name} with another driver, subnet or `internal`"),
-                    "run `corediscover app rm`, remove the network with `docker network rm`, and deploy again",
+                    "remove the application, remove the network on this machine with `docker network rm`, and deploy again",
                 ));
             }
         }

@@ -188,8 +188,12 @@ fn foreign_writers<'a>(
             .is_some_and(|file| GuardedStores::of(unit, &file.text).owned.contains(store)),
     };
     let overview = &snapshot.overview;
-    let writers =
-        overview.units.iter().filter(move |(unit, view)| view.desired == Phase::Launched && writes(unit));
+    // A stopped replica keeps its claim, because `app start` makes no plan.
+    let is_replica = |unit: &str| UnitName::parse(unit).is_some_and(|name| name.replica().is_some());
+    let writers = overview.units.iter().filter(move |(unit, view)| {
+        (view.desired == Phase::Launched || (view.desired == Phase::Loaded && is_replica(unit)))
+            && writes(unit)
+    });
     writers.flat_map(|(unit, view)| {
         view.copies.keys().chain(overview.pins.get(unit).map(|pin| &pin.node)).map(move |node| (unit, node))
     })
@@ -228,7 +232,7 @@ pub fn with_surroundings(
             if !exposure.is_host() && !found.machines.values().any(|machine| machine.has_proxy) {
                 problems.push(problem(
                     "the proxy is not running on any machine".to_owned(),
-                    "install it with `corediscover fleet up --apps HOST...`, or run `corediscover doctor` on a machine",
+                    "install it with `corediscover fleet up --apps`, or run `corediscover fleet doctor`",
                 ));
             }
             let is_displaced =
@@ -286,7 +290,7 @@ fn check_networks(
     let missing: Vec<&str> =
         target.networks().into_iter().filter(|name| !topology.networks.contains_key(*name)).collect();
     let Some(settings) = topology.settings else {
-        let fix = "run `corediscover fleet up --apps HOST...`";
+        let fix = "run `corediscover fleet up --apps`";
         return if missing.is_empty() {
             Ok(())
         } else {
@@ -302,7 +306,7 @@ fn check_networks(
         return Err(Problem::new(
             "networks",
             reason,
-            "use fewer networks, or run `corediscover network delete NAME` on a machine",
+            "use fewer networks, or run `corediscover network delete NAME`",
         ));
     }
     for (node, facts) in machines {

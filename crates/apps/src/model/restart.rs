@@ -9,6 +9,7 @@ use corediscover_scheduler::model::trial::Trial;
 
 use super::plan::Wanted;
 use super::snapshot::Snapshot;
+use super::stopping::is_stopped;
 
 /// The replica number of a stand-in. No revision has it, so any deployment removes one that was left behind.
 pub const STAND_IN: u32 = 0;
@@ -51,7 +52,8 @@ pub fn plan(application: &str, services: &[String], snapshot: &Snapshot) -> BTre
 
 fn stand_in(unit: &str, snapshot: &Snapshot) -> Option<SignedUnit> {
     let (name, description) = (UnitName::parse(unit)?, snapshot.descriptions.get(unit)?);
-    let is_serving = progress(&snapshot.overview, unit, None, true) == Progress::Done
+    let is_serving = !is_stopped(&snapshot.overview, unit)
+        && progress(&snapshot.overview, unit, None, true) == Progress::Done
         && snapshot.overview.units.get(unit)?.current().all(|(_, copy)| !copy.state.has_completed());
     if description.is_in_place || description.rules.global || !is_serving {
         return None;

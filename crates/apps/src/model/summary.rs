@@ -15,6 +15,7 @@ use super::machine_request::ContainerReport;
 use super::record::{Record, Revision};
 use super::restart::STAND_IN;
 use super::snapshot::Snapshot;
+use super::stopping::stop_progress;
 
 /// A table with a header. Empty cells get a dash.
 pub fn table<const N: usize>(header: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
@@ -165,7 +166,13 @@ fn state(overview: &Overview, unit: &str, node: Option<&str>) -> (&'static str, 
     };
     let copy = node.and_then(|node| overview.units.get(unit)?.copies.get(node));
     match progress(overview, unit, node, true) {
-        _ if !is_launched => ("stopped", String::new()),
+        _ if !is_launched => match stop_progress(overview, unit) {
+            Progress::Done if node.is_some_and(|node| !is_online(overview, node)) => {
+                ("stopped", "the machine sends no heartbeats".to_owned())
+            }
+            Progress::Done => ("stopped", String::new()),
+            Progress::Waiting(reason) | Progress::Failed(reason) => ("stopped", short(&reason)),
+        },
         Progress::Done if node.is_some_and(|node| !is_online(overview, node)) => {
             ("waiting", "the machine sends no heartbeats".to_owned())
         }

@@ -145,7 +145,7 @@ impl Takeover {
                 "the proxy is not enabled on {}, so the published ports would close there",
                 self.adoption.node
             ),
-            "run `corediscover fleet up --apps` with the cluster's hosts first",
+            "first run `corediscover fleet up --apps`",
         ))
     }
 

@@ -98,6 +98,15 @@ pub(super) trait Host {
     /// The field `State` of `docker container inspect`. A missing container is an error.
     fn container_state(&self, container: &str) -> anyhow::Result<ContainerState>;
 
+    /// Returns `None` if there is no such container.
+    fn stop_settings(&self, container: &str) -> anyhow::Result<Option<StopSettings>>;
+
+    /// Sends a container its stop signal, and has it killed after `seconds`. It returns at once.
+    fn stop_container(&self, container: &str, seconds: u32) -> anyhow::Result<()>;
+
+    /// The architecture of the machine's Docker, such as `arm64`.
+    fn architecture(&self) -> anyhow::Result<String>;
+
     /// The end of a unit's log from the last `seconds`, in journalctl's format `short`.
     fn journal(&self, unit: &str, seconds: i64) -> anyhow::Result<String>;
 
@@ -118,6 +127,14 @@ pub(super) trait Host {
 
     /// Deletes a volume or path if it exists. The deletion of a volume fails while a container uses it.
     fn delete_store(&self, store: &Store) -> anyhow::Result<Completion>;
+}
+
+/// A part of the field `Config` of `docker container inspect`.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct StopSettings {
+    /// In seconds.
+    pub stop_timeout: Option<u32>,
 }
 
 #[derive(Default, Deserialize)]
@@ -148,5 +165,5 @@ pub(super) enum Completion {
 }
 
 pub(super) fn not_connected(node: &str) -> anyhow::Error {
-    fault(format!("there is no SSH connection to {node}"), "check the machine, or add it with --machines")
+    fault(format!("there is no SSH connection to {node}"), "check the machine, or add it to --machines")
 }

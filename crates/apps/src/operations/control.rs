@@ -1,4 +1,4 @@
-//! `app scale`, `rollback`, `restart` and `move`.
+//! `app scale`, `rollback`, `restart` and `move`, and the entry points of `app stop` and `start`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,6 +16,7 @@ use super::driver::Driver;
 use super::remote::Remote;
 use super::revision::Request;
 use super::ssh::connect;
+use super::stopping::without_replicas;
 use super::stored_record::StoredRecord;
 use super::submission::{Signed, destroy};
 use super::{Access, Reporter, UNCHANGED, diagnosis, refusal};
@@ -49,6 +50,19 @@ impl Control<'_> {
 
     pub fn restart(&self, services: &[String], reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
         self.through(&connect(self.access, reporter.console)?).restart(services, reporter)
+    }
+
+    pub fn stop(
+        &self,
+        services: &[String],
+        grace_seconds: Option<u32>,
+        reporter: &mut Reporter<'_>,
+    ) -> anyhow::Result<u8> {
+        self.through(&connect(self.access, reporter.console)?).stop(services, grace_seconds, reporter)
+    }
+
+    pub fn start(&self, services: &[String], reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
+        self.through(&connect(self.access, reporter.console)?).start(services, reporter)
     }
 
     pub fn move_service(
@@ -88,6 +102,7 @@ impl Controller<'_> {
         let only = (!services.is_empty()).then(|| services.iter().cloned().collect());
         let request = Request { only, ..choose(&stored.record, &snapshot).context(UNCHANGED)? };
         let checked = request.check(&remote, &stored, snapshot, reporter).context(UNCHANGED)?;
+        checked.check_reach(&remote).context(UNCHANGED)?;
         checked.warn(&remote, reporter);
         checked.apply(&remote, &mut stored, &Sealer::default(), reporter)
     }
@@ -153,10 +168,7 @@ impl Controller<'_> {
         let snapshot = remote.existing(self.application, services)?;
         let mut restarts = restart::plan(self.application, services, &snapshot);
         if let Some(idle) = services.iter().find(|service| !restarts.contains_key(*service)) {
-            return Err(fault(
-                format!("{idle} has no replicas"),
-                "to run a job again, use `corediscover app run`",
-            ));
+            return Err(without_replicas(self.application, idle, &snapshot));
         }
         let signed = sign_stand_ins(remote, &snapshot, &mut restarts, reporter.console);
         let (mut rollout, interruption, begin) = (
@@ -217,8 +229,9 @@ fn set_replicas(target: &mut Target, name: &str, count: u32) -> anyhow::Result<(
         fault(format!("the current revision has no service {name}"), "run `corediscover deploy`")
     })?;
     let description = &service.description;
+    let run_job = format!("`corediscover app run {name}` runs it");
     let (reason, advice) = if description.is_job {
-        ("it is a job", "`corediscover app run` runs it")
+        ("it is a job", run_job.as_str())
     } else if count > 1 && description.rules.global {
         ("it is global", "remove `deploy.mode` from the Compose file")
     } else if count > 1 && (is_followed || description.follows.is_some()) {

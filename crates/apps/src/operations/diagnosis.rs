@@ -75,14 +75,18 @@ pub(super) fn explain(
     let advice = if reason.contains(MISSING_BUNDLES) {
         "`corediscover deploy` sends the files of the current version to all machines".to_owned()
     } else if reason.contains(NO_IMAGE) || reason.contains(PULL_FAILED) {
-        "for a private registry, run `docker login`, and deploy with --with-registry-auth".to_owned()
+        "for a private registry, run `docker login`, and then `corediscover deploy --with-registry-auth`"
+            .to_owned()
     } else if reason.contains(WAITS_FOR_DATA) {
         format!(
             "bring the data back. To start with what the machine has, run `corediscover deploy --without-data {}`",
             name.service
         )
     } else if reason.contains("pinned to this machine") {
-        "bring its machine back, or see `corediscover app move --help`".to_owned()
+        format!(
+            "bring its machine back. If the data is lost, or restored elsewhere, run `corediscover app -p {} move --without-data {} HOST`",
+            name.application, name.service
+        )
     } else if reason.contains("no machine can run it") {
         "free memory, add a machine, or set `deploy.update_config.order: stop-first`".to_owned()
     } else if CLEAN_EXITS.iter().any(|cause| detail::cause(reason).contains(cause)) {

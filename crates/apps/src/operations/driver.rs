@@ -13,6 +13,7 @@ use super::stored_record::{RETRY_TIME, StoredRecord};
 use super::submission::{self, Signed};
 use super::{Reporter, diagnosis};
 use crate::model::rollout::{Failure, Order, Rollout, Tick, Waiting};
+use crate::model::stopping::is_stopped;
 use crate::model::summary::{is_outdated, label};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -38,6 +39,16 @@ struct Shown {
 impl Driver<'_, '_> {
     /// Returns the failure of a unit. An error means that the command cannot continue at all.
     pub(super) fn run(&mut self, rollout: &mut Rollout, signed: &Signed) -> anyhow::Result<Option<Failure>> {
+        self.run_observed(rollout, signed, &mut |_| Ok(()))
+    }
+
+    /// Like [`Driver::run`], and passes each new overview to `observe`.
+    pub(super) fn run_observed(
+        &mut self,
+        rollout: &mut Rollout,
+        signed: &Signed,
+        observe: &mut dyn FnMut(&Overview) -> anyhow::Result<()>,
+    ) -> anyhow::Result<Option<Failure>> {
         let begin = self.remote.process.now();
         let (mut inspected, mut shown) = (begin, Shown::default());
         while !rollout.is_done() {
@@ -49,6 +60,7 @@ impl Driver<'_, '_> {
             }
             let overview = self.overview()?;
             self.stored.renew(self.remote)?;
+            observe(&overview)?;
             let mut tick = Tick::default();
             let result = if overview.unplanned {
                 Ok(())
@@ -66,6 +78,7 @@ impl Driver<'_, '_> {
             if self.remote.process.since(inspected) >= INSPECTION_INTERVAL && !tick.waiting.is_empty() {
                 inspected = self.remote.process.now();
                 let units = tick.waiting.iter().map(|waiting| &waiting.unit);
+                let units = units.filter(|unit| !is_stopped(&overview, unit));
                 if let Some(failure) = diagnosis::find_unhealthy(self.remote, &overview, units) {
                     return Ok(Some(failure));
                 }
@@ -131,6 +144,9 @@ impl Driver<'_, '_> {
                 self.reporter.line(&format!("{} {state}{}", label(unit), place(unit)));
             }
         }
+        for unit in tick.stopped.iter().filter(|unit| shown.awaited.remove(*unit).is_some()) {
+            self.reporter.line(&format!("{} has stopped{}", label(unit), place(unit)));
+        }
         for waiting @ Waiting { unit, reason } in &tick.waiting {
             let since = *shown.awaited.entry(unit.clone()).or_insert_with(|| self.remote.process.now());
             if self.remote.process.since(since) >= QUIET_TIME && shown.delays.insert(waiting.clone()) {
@@ -146,6 +162,8 @@ impl Driver<'_, '_> {
                 Order::Launch { unit, .. } => format!("starting {}", label(unit)),
                 Order::Advance { unit, node } => format!("replacing {} on {node}", label(unit)),
                 Order::Restart(unit) => format!("restarting {}{}", label(unit), place(unit)),
+                Order::Suspend(unit) => format!("stopping {}{}", label(unit), place(unit)),
+                Order::Resume(unit) => format!("starting {}{}", label(unit), place(unit)),
                 Order::Destroy(unit) if is_outdated(overview, unit) => {
                     format!("removing the old {}{}", label(unit), place(unit))
                 }

@@ -23,6 +23,7 @@ use crate::model::pinning::{self, Member};
 use crate::model::plan::Wanted;
 use crate::model::running::Running;
 use crate::model::snapshot::Snapshot;
+use crate::model::stopping::stopped_services;
 use crate::model::target::Target;
 
 /// The time for a machine to install a unit, which may include a pull.
@@ -53,10 +54,12 @@ pub fn exec(
         .min_by_key(|(name, node, _)| progress(overview, &name.unit(), Some(node), true))
         .ok_or_else(|| {
             let which = index.map(|index| format!(" with the number {index}")).unwrap_or_default();
-            fault(
-                format!("{service} has no running replica{which}"),
-                "see `corediscover app ps`, or start a new container with `corediscover app run`",
-            )
+            let advice = if stopped_services(application, &snapshot).contains(service) {
+                format!("it is stopped; run `corediscover app start {service}`")
+            } else {
+                format!("see `corediscover app ps`, or start a new container with `corediscover app run {service}`")
+            };
+            fault(format!("{service} has no running replica{which}"), advice)
         })?;
     let container = name.container();
     let mut words = vec!["docker", "exec", "--interactive"];

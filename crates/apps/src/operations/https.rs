@@ -3,21 +3,19 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use corediscover_catalog::acme::{self, HostName, LETS_ENCRYPT, ProxyFlags, Report, SettingsChange, State};
+use corediscover_catalog::acme::{self, HostName, Report, SettingsChange, State};
 use corediscover_host::hint::causes;
 
 use super::Reporter;
 use super::remote::Remote;
 use crate::model::exposure::Exposure;
+use crate::model::schemes::Schemes;
 use crate::model::target::Target;
 use crate::relay::Request;
 
 /// The first order for a name usually ends within ten seconds.
 const WAIT: Duration = Duration::from_mins(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// No public CA issues certificates in these top-level domains.
-const PRIVATE_DOMAINS: [&str; 11] =
-    ["arpa", "consul", "corp", "example", "home", "internal", "invalid", "lan", "local", "localhost", "test"];
 
 /// Returns the host names that are served over HTTPS. A problem is only a warning, because the application is running,
 /// and the cluster keeps trying.
@@ -40,19 +38,9 @@ pub(super) fn secure(
     })
 }
 
-/// Changes the scheme of each URL whose host name has a certificate.
-pub(super) fn correct_schemes<'a>(remote: &Remote<'_>, endpoints: impl Iterator<Item = &'a mut String>) {
+pub(super) fn schemes(remote: &Remote<'_>) -> Schemes {
     // An agent of an earlier release lacks this route, and has no ACME certificates either.
-    let Ok(report): anyhow::Result<Report> = remote.get(acme::PATH, &[]) else { return };
-    let proxies = ProxyFlags { own_names: report.own_names, ..ProxyFlags::default() };
-    for endpoint in endpoints {
-        let host = endpoint.strip_prefix("http://").and_then(|rest| rest.split('/').next());
-        let Some(name) = host.and_then(|host| host.parse::<HostName>().ok()) else { continue };
-        let is_valid = report.certificates.get(&name).is_some_and(|view| view.state == State::Valid);
-        if is_valid || proxies.has_own_certificate(&name) {
-            *endpoint = endpoint.replacen("http", "https", 1);
-        }
-    }
+    Schemes::new(remote.get(acme::PATH, &[]).unwrap_or_default())
 }
 
 fn request(
@@ -62,14 +50,12 @@ fn request(
 ) -> anyhow::Result<BTreeSet<HostName>> {
     let mut report: Report = remote.get(acme::PATH, &[])?;
     let settings = report.settings.clone();
+    let schemes = Schemes::new(report.clone());
+    let mut secured: BTreeSet<_> = names.extract_if(.., |name| schemes.has_own_certificate(name)).collect();
     if !settings.is_on() {
-        return Ok(BTreeSet::new());
+        return Ok(secured);
     }
-    let proxies = ProxyFlags { own_names: report.own_names.clone(), ..ProxyFlags::default() };
-    let mut secured: BTreeSet<_> = names.extract_if(.., |name| proxies.has_own_certificate(name)).collect();
-    let is_private =
-        |name: &HostName| name.as_str().rsplit('.').next().is_some_and(|top| PRIVATE_DOMAINS.contains(&top));
-    for name in names.extract_if(.., |name| settings.directory.as_str() == LETS_ENCRYPT && is_private(name)) {
+    for name in names.extract_if(.., |name| schemes.is_private(name)) {
         reporter.console.note(&format!("note: {name} is not a public name, so it gets no certificate"));
     }
     let change = SettingsChange {
@@ -80,7 +66,7 @@ fn request(
         remote
             .request(&Request::Put { path: acme::PATH.to_owned(), body: serde_json::to_string(&change)? })?;
     }
-    anyhow::ensure!(report.has_proxy, "no proxy uses ACME; run `corediscover doctor` on a machine");
+    anyhow::ensure!(report.has_proxy, "no proxy uses ACME; run `corediscover fleet doctor`");
     // The operator may have removed the cause of a failure, so the backoff ends now.
     let has_failed = |name: &&HostName| {
         report
@@ -125,8 +111,8 @@ fn problem(report: &Report, name: &HostName) -> Option<String> {
     (view.state != State::Valid).then(|| match &view.unreachable {
         Some(reason) => format!(
             "{name} does not point at the cluster yet: {reason}. Point its DNS record at the machines, and open their ports 80 \
-             and 443; the cluster keeps trying, and `corediscover acme renew {name}` on a machine, or another deployment, tries at once.\n  Last error: {error}"
+             and 443; the cluster keeps trying, and `corediscover acme renew {name}` or another deployment tries at once.\n  Last error: {error}"
         ),
-        None => format!("{name} has no valid certificate: {error}. The cluster keeps trying; on a machine, `corediscover acme status` shows when, and `corediscover acme renew {name}` tries at once"),
+        None => format!("{name} has no valid certificate: {error}. The cluster keeps trying; `corediscover acme status` shows when, and `corediscover acme renew {name}` tries at once"),
     })
 }

@@ -10,18 +10,19 @@ use corediscover_catalog::schedule::attachments::Login;
 use corediscover_catalog::schedule::inventory::normalize_reference;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_host::console::Console;
-use corediscover_host::hint::{causes, fault};
+use corediscover_host::hint::{WithHint as _, causes, fault};
 use corediscover_scheduler::fleetctl::scheduled::is_online;
 use corediscover_scheduler::operations::attach::Workstation;
 use serde_json::json;
 
-use super::Reporter;
 use super::connection::{Completion, Connection, Host};
 use super::remote::Remote;
+use super::{Reporter, refusal};
 use crate::model::compose::Project;
 use crate::model::image::{self, Image, Inspection, has_local_digest};
+use crate::model::platform::Architectures;
 use crate::model::snapshot::Snapshot;
-use crate::workstation::{Compose, inspect_image};
+use crate::workstation::{Compose, docker, inspect_image};
 
 /// The time for the machines to report a pushed image.
 const REPORT_WAIT: Duration = Duration::from_secs(15);
@@ -36,7 +37,13 @@ pub struct ImageOptions {
 
 /// Compose and Docker on the workstation.
 pub(super) trait Builder {
-    fn build(&self, services: &[&str], pull: bool) -> anyhow::Result<()>;
+    fn build(&self, services: &[&str], pull: bool, default_platform: Option<&str>) -> anyhow::Result<()>;
+
+    /// The architecture of the Docker that builds, such as `arm64`.
+    fn architecture(&self) -> anyhow::Result<String>;
+
+    /// See [`Compose::default_platform`].
+    fn default_platform(&self) -> anyhow::Result<Option<String>>;
 
     /// The output of `docker image inspect`.
     fn inspect_image(&self, reference: &str) -> anyhow::Result<Inspection>;
@@ -46,8 +53,17 @@ pub(super) trait Builder {
 }
 
 impl Builder for Compose<'_> {
-    fn build(&self, services: &[&str], pull: bool) -> anyhow::Result<()> {
-        Compose::build(self, services, pull)
+    fn build(&self, services: &[&str], pull: bool, default_platform: Option<&str>) -> anyhow::Result<()> {
+        Compose::build(self, services, pull, default_platform)
+    }
+
+    fn architecture(&self) -> anyhow::Result<String> {
+        docker(&["version", "--format={{.Server.Arch}}"])
+            .hint("start Docker on this computer, which builds the images")
+    }
+
+    fn default_platform(&self) -> anyhow::Result<Option<String>> {
+        Compose::default_platform(self)
     }
 
     fn inspect_image(&self, reference: &str) -> anyhow::Result<Inspection> {
@@ -146,8 +162,7 @@ impl<'a> Images<'a> {
         machines.sort_by_key(|(node, _)| Some(node.as_str()) != preferred);
         let built = self.built_services();
         if !built.is_empty() && !self.options.no_build {
-            reporter.line(&format!("building {}", built.join(", ")));
-            builder.build(&built, self.options.pull)?;
+            self.build(builder, &built, &machines, reporter)?;
         }
         let built: BTreeSet<String> = built.into_iter().map(|name| self.project.image_source(name)).collect();
         let mut found: BTreeMap<String, Image> = BTreeMap::new();
@@ -167,6 +182,37 @@ impl<'a> Images<'a> {
             };
             found.insert(source, image.clone());
             self.chosen.insert(name.to_owned(), image);
+        }
+        Ok(())
+    }
+
+    /// Builds images that the machines can run.
+    fn build(
+        &self,
+        builder: &dyn Builder,
+        services: &[&str],
+        machines: &[(String, &dyn Host)],
+        reporter: &mut Reporter<'_>,
+    ) -> anyhow::Result<()> {
+        // A machine whose Docker does not respond cannot receive the image either, and the push reports that.
+        let machines =
+            machines.iter().filter_map(|(node, host)| Some((node.clone(), host.architecture().ok()?)));
+        let architectures = Architectures { local: builder.architecture()?, machines: machines.collect() };
+        let platforms = services.iter().map(|service| (*service, self.platform(service))).collect();
+        let plan = architectures.plan(&platforms, builder.default_platform()?.as_deref()).map_err(refusal)?;
+        for note in &plan.notes {
+            reporter.console.note(&format!("note: {note}"));
+        }
+        reporter.line(&format!("building {}", services.join(", ")));
+        builder.build(services, self.options.pull, plan.default_platform.as_deref())?;
+        for service in services {
+            let built = builder.inspect_image(&self.project.image_source(service))?.architecture;
+            if let Some(built) = built.filter(|built| !architectures.suits(built)) {
+                return Err(fault(
+                    format!("Compose has built {service} for {built}, which no machine can run"),
+                    "install Docker's buildx plugin, and remove `build.platforms` and `FROM --platform` from the last stage",
+                ));
+            }
         }
         Ok(())
     }

@@ -12,6 +12,7 @@ use super::remote::Remote;
 use super::ssh::connect;
 use super::stored_record::{self, StoredRecord};
 use super::{Access, Reporter, containers, https, unknown_application};
+use crate::model::stopping::is_stopped;
 use crate::model::summary::{HistoryRow, ReplicaRow, label, table};
 use crate::model::unit::application_of;
 
@@ -34,10 +35,23 @@ pub fn list(access: &Access, reporter: &mut Reporter<'_>) -> anyhow::Result<u8> 
             .map_or(if has_units { "unknown" } else { "removed, but its data is kept" }, |last| {
                 last.outcome.word()
             });
-        let (names, revision) = (services.into_keys().collect::<Vec<_>>(), last.map(|last| last.number));
+        let replicas = overview.units.keys().filter_map(|unit| UnitName::parse(unit));
+        let stopped: Vec<&str> = replicas
+            .filter(|unit| {
+                unit.application == name && unit.replica().is_some() && is_stopped(&overview, &unit.unit())
+            })
+            .map(|unit| unit.service)
+            .collect();
+        let names =
+            Vec::from_iter(services.into_keys().chain(stopped.iter().copied()).collect::<BTreeSet<_>>());
+        let healthy = match stopped.len() {
+            0 => format!("{ready}/{total}"),
+            count => format!("{ready}/{total}, {count} stopped"),
+        };
+        let revision = last.map(|last| last.number);
         let number = revision.map(|number| number.to_string()).unwrap_or_default();
-        rows.push([name.to_owned(), names.join(","), format!("{ready}/{total}"), number, outcome.to_owned()]);
-        documents.push(json!({"application": name, "services": names, "healthy": ready, "replicas": total, "revision": revision, "outcome": outcome}));
+        rows.push([name.to_owned(), names.join(","), healthy, number, outcome.to_owned()]);
+        documents.push(json!({"application": name, "services": names, "healthy": ready, "replicas": total, "stopped": stopped.len(), "revision": revision, "outcome": outcome}));
     }
     let text = table(["APPLICATION", "SERVICES", "HEALTHY", "REVISION", "OUTCOME"], rows.into_iter());
     reporter.result(&documents, &text).map(|()| EXIT_SUCCESS)
@@ -54,7 +68,7 @@ pub fn ps(
     let snapshot = remote.existing(application, services)?;
     let mut rows = ReplicaRow::all(application, &snapshot);
     rows.retain(|row| services.is_empty() || services.contains(&row.service));
-    https::correct_schemes(&remote, rows.iter_mut().flat_map(|row| &mut row.endpoints));
+    https::schemes(&remote).correct(rows.iter_mut().flat_map(|row| &mut row.endpoints));
     let (mut warnings, mut reports) = (Vec::new(), BTreeMap::new());
     for (node, result) in containers::inspect(&remote, application, &snapshot) {
         match result {
@@ -109,5 +123,5 @@ pub fn logs(
         options.units.is_empty() || options.units.iter().any(|service| service == name.service)
     });
     options.units = Vec::from_iter(names.map(|name| name.unit()).collect::<BTreeSet<_>>());
-    journal::run(&access.machines, options, reporter.console)
+    journal::run_in_session(session, &snapshot.overview, options, label, reporter.console)
 }

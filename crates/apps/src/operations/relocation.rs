@@ -19,6 +19,7 @@ use crate::model::pinning::{self, Member};
 use crate::model::resources::Resource;
 use crate::model::rollout::Rollout;
 use crate::model::snapshot::Snapshot;
+use crate::model::stopping::is_stopped;
 use crate::model::unit::application_of;
 
 impl Controller<'_> {
@@ -68,6 +69,10 @@ impl Controller<'_> {
             if code != EXIT_SUCCESS {
                 return Ok(code);
             }
+        }
+        if is_stopped(&after.overview, &name.unit()) {
+            reporter.line(&format!("{service} stays stopped."));
+            return Ok(EXIT_SUCCESS);
         }
         if snapshot.overview.is_image_lost(&description.image.reference) {
             return Ok(EXIT_SUCCESS);

@@ -17,6 +17,8 @@ use crate::model::machine_call::Call;
 use crate::model::plan::Action;
 use crate::model::plan_summary::PlanSummary;
 use crate::model::record::Outcome;
+use crate::model::schemes::Schemes;
+use crate::model::stopping::stopped_services;
 use crate::model::summary::ReplicaRow;
 
 /// The JSON of a deployment that has been applied.
@@ -34,7 +36,19 @@ struct Document<'a> {
 
 impl Checked {
     pub(super) fn summary(&self, remote: &Remote<'_>) -> PlanSummary {
-        PlanSummary::new(&self.plan, &self.request.target, &self.changes(remote), &self.claims)
+        let mut summary =
+            PlanSummary::new(&self.plan, &self.request.target, &self.changes(remote), &self.claims);
+        if self.has_routes() {
+            let endpoints = summary.plan.iter_mut().flat_map(|row| &mut row.endpoints);
+            https::schemes(remote).after_deployment().correct(endpoints);
+        }
+        summary
+    }
+
+    fn has_routes(&self) -> bool {
+        let mut exposures =
+            self.request.target.services.values().flat_map(|service| &service.description.exposures);
+        exposures.any(|exposure| matches!(exposure, Exposure::Route { .. }))
     }
 
     /// The differences of each service that gets a new version.
@@ -148,12 +162,16 @@ impl Checked {
         } else {
             BTreeSet::new()
         };
-        let mut endpoints = self.endpoints(remote).concat();
-        for name in &https {
-            endpoints = endpoints.replace(&format!("http://{name}/"), &format!("https://{name}/"));
-        }
+        let schemes = if self.has_routes() { https::schemes(remote) } else { Schemes::default() };
+        let endpoints = self.endpoints(remote, &schemes).concat();
         let (application, revision) = (self.application(), self.revision.number);
-        let replicas = ReplicaRow::all(application, &self.snapshot);
+        let mut replicas = ReplicaRow::all(application, &self.snapshot);
+        schemes.correct(replicas.iter_mut().flat_map(|row| &mut row.endpoints));
+        for service in stopped_services(application, &self.snapshot) {
+            reporter.console.note(&format!(
+                "note: {service} stays stopped. `corediscover app start {service}` starts it"
+            ));
+        }
         let troubles: Vec<String> = replicas.iter().filter_map(|row| row.trouble(application)).collect();
         troubles.iter().filter(|_| error.is_none()).for_each(|trouble| reporter.console.note(trouble));
         let state = match troubles[..] {
@@ -180,14 +198,14 @@ impl Checked {
             if machine.runs_proxy() == Some(false) && adopted != Some(&node) {
                 reporter.console.note(&format!(
                     "warning: the proxy is not running on {node}, so the routes and ports do not work there. \
-                     Run `corediscover doctor` on that machine"
+                     Run `corediscover fleet doctor`"
                 ));
             }
         }
     }
 
     /// One line for each URL and port.
-    fn endpoints(&self, remote: &Remote<'_>) -> Vec<String> {
+    fn endpoints(&self, remote: &Remote<'_>, schemes: &Schemes) -> Vec<String> {
         let address = remote
             .nodes(&self.snapshot.overview)
             .values()
@@ -196,9 +214,10 @@ impl Checked {
             .unwrap_or_default();
         let host = &if address.contains(':') { format!("[{address}]") } else { address };
         let lines = self.revision.services.iter().flat_map(|(name, state)| {
-            state
-                .endpoints
-                .iter()
+            let mut endpoints = state.endpoints.clone();
+            schemes.correct(endpoints.iter_mut());
+            endpoints
+                .into_iter()
                 .map(move |endpoint| format!("  {name}: {}\n", endpoint.replace("ANY-MACHINE", host)))
         });
         lines.collect()

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use corediscover_base::shell::quote;
 use corediscover_host::console::Console;
 use corediscover_host::hint::{causes, fault};
 use corediscover_host::versioned::Format;
@@ -46,8 +47,11 @@ struct TransactionResult {
 impl Entry {
     fn record(&self) -> anyhow::Result<Record> {
         let bytes = STANDARD.decode(self.value.as_deref().unwrap_or_default())?;
-        let advice = "delete the key with `corediscover kv delete` on a machine. Only the history is lost";
-        Format::new(FORMAT).decode(&bytes).map_err(|error| error.about(self.key.as_ref(), advice))
+        let advice = format!(
+            "delete the entry with `corediscover kv delete {}`. Only the history is lost",
+            quote(&self.key)
+        );
+        Format::new(FORMAT).decode(&bytes).map_err(|error| error.about(self.key.as_ref(), &advice))
     }
 }
 

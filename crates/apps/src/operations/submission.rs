@@ -19,6 +19,7 @@ use super::stored_record::RETRY_TIME;
 use crate::model::plan::Wanted;
 use crate::model::rollout::Order;
 use crate::model::snapshot::Snapshot;
+use crate::model::stopping::is_stopped;
 use crate::model::unit::{anchor_name, application_of};
 
 /// So few orders fit into one request, in which a unit and its pin arrive together.
@@ -156,6 +157,15 @@ impl Signed {
                 changes.push(Change::Advance { name: unit.clone(), node: node.clone() });
             }
             Order::Restart(name) => changes.push(Change::Restart { name: name.clone() }),
+            Order::Suspend(name) => {
+                changes.push(Change::SetState { name: name.clone(), desired: Phase::Loaded })
+            }
+            Order::Resume(name) if is_stopped(overview, name) => changes.extend([
+                // Otherwise a container that had finished would not run again.
+                Change::Restart { name: name.clone() },
+                Change::SetState { name: name.clone(), desired: Phase::Launched },
+            ]),
+            Order::Resume(_) => {}
             Order::Destroy(name) => {
                 changes.extend(
                     overview.units.contains_key(name).then(|| Change::Destroy { name: name.clone() }),

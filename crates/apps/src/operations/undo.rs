@@ -72,7 +72,7 @@ impl Checked {
         self.end_jobs(driver)?;
         let Some(previous) = previous else {
             let note = format!(
-                "note: there is no earlier revision, so the services stay for inspection. `corediscover app rm {application}` removes them"
+                "note: there is no earlier revision, so the services stay for inspection. `corediscover app -p {application} rm` removes them"
             );
             driver.reporter.console.note(&note);
             return Ok(false);
@@ -98,7 +98,8 @@ impl Checked {
         let request =
             Request { only: Some(only), ..Request::new(String::new(), target, self.request.timeout) };
         let mut back = request.plan(previous.clone(), snapshot)?;
-        back.plan.services.retain(|_, part| part.action != Action::Keep);
+        // A stopped service that the failed command has not reached stays stopped.
+        back.plan.services.retain(|_, part| !matches!(part.action, Action::Keep | Action::Start));
         if newer.is_empty() || !back.plan.services.is_empty() {
             driver.reporter.line(&format!("rolling back to revision {}", previous.number));
         }

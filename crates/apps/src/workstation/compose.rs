@@ -21,6 +21,7 @@ use crate::model::compose::{Project, Service, unescaped, without_parents};
 const FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 const FILE_VARIABLE: &str = "COMPOSE_FILE";
 const NAME_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
+const PLATFORM_VARIABLE: &str = "DOCKER_DEFAULT_PLATFORM";
 /// The size of a project as Compose prints it.
 const OUTPUT_BYTES_MAX: usize = 16 << 20;
 
@@ -251,15 +252,30 @@ impl<'a> Compose<'a> {
     }
 
     /// Compose's output goes to standard error, so that it does not mix with JSON.
-    pub fn build(&self, services: &[&str], pull: bool) -> anyhow::Result<()> {
+    pub fn build(&self, services: &[&str], pull: bool, default_platform: Option<&str>) -> anyhow::Result<()> {
         let flags: &[&str] = if pull { &["build", "--pull", "--"] } else { &["build", "--"] };
         let mut command = self.command(self.options, &[flags, services].concat());
         // An attestation would give an unchanged image a new id.
         command.env("BUILDX_NO_DEFAULT_ATTESTATIONS", "1").stdout(io::stderr());
+        command.envs(default_platform.map(|platform| (PLATFORM_VARIABLE, platform)));
         if run(&mut command, &self.input)?.status.success() {
             return Ok(());
         }
-        Err(fault("the build has failed", "see its output above; `docker compose build` repeats it"))
+        let advice = match default_platform {
+            Some(platform) => format!(
+                "see its output above; `{PLATFORM_VARIABLE}={platform} docker compose build` repeats it. \
+                 \"exec format error\" means that Docker needs QEMU, as from the package qemu-user-static"
+            ),
+            None => "see its output above; `docker compose build` repeats it".to_owned(),
+        };
+        Err(fault("the build has failed", advice))
+    }
+
+    /// The user's platform for the services that name none, which may be in `.env`.
+    pub fn default_platform(&self) -> anyhow::Result<Option<String>> {
+        let (options, _) = self.locate(&self.probe_defaults()?);
+        let probed = self.probe(&options, [PLATFORM_VARIABLE])?;
+        Ok(variable(&probed, PLATFORM_VARIABLE).filter(|platform| !platform.is_empty()).map(str::to_owned))
     }
 }
 

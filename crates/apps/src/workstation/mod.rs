@@ -1,6 +1,7 @@
 //! The operator's computer: Compose, Docker and the project's files.
 
 mod compose;
+pub mod copies;
 mod files;
 mod git;
 

@@ -13,6 +13,7 @@ use super::Problem;
 use super::pinning::Group;
 use super::record::Revision;
 use super::snapshot::Snapshot;
+use super::stopping::is_stopped;
 use super::target::{Service, Target};
 use super::unit::{Description, ReplicaRules};
 
@@ -22,6 +23,8 @@ pub enum Action {
     Create,
     Update,
     Scale,
+    /// The replicas stay, and those that are stopped start again.
+    Start,
     /// A job runs.
     Run,
     Remove,
@@ -34,7 +37,7 @@ pub struct Wanted {
     pub unit: SignedUnit,
     /// The machine of a pinned unit.
     pub node: Option<String>,
-    /// Whether the table already has it in this form.
+    /// Whether the table already has it in this form. It may be stopped.
     pub is_stored: bool,
 }
 
@@ -92,10 +95,10 @@ impl Plan {
             let text = rules.append_to(&service.text);
             let replicas = instances(name, service, revision).into_iter().map(|instance| {
                 let name = target.unit(name, &instance).unit();
-                let is_launched = snapshot.overview.units.get(&name).is_some_and(|unit| {
-                    unit.desired == Phase::Launched && unit.copies.values().all(|copy| !copy.held)
+                let is_placed = snapshot.overview.units.get(&name).is_some_and(|unit| {
+                    unit.desired > Phase::Inactive && unit.copies.values().all(|copy| !copy.held)
                 });
-                let is_stored = is_launched && snapshot.trusted_text(&name) == Some(&service.text);
+                let is_stored = is_placed && snapshot.trusted_text(&name) == Some(&service.text);
                 Wanted { unit: unsigned(name, text.clone()), node: None, is_stored }
             });
             plan.services.insert(
@@ -211,7 +214,9 @@ fn action(target: &Target, name: &str, part: &ServicePlan, snapshot: &Snapshot) 
     if service.description.is_job && versions.is_empty() {
         if part.replicas.is_empty() { Action::Keep } else { Action::Run }
     } else if part.obsolete.is_empty() && part.replicas.iter().all(|wanted| wanted.is_stored) {
-        Action::Keep
+        let has_stopped =
+            part.replicas.iter().any(|wanted| is_stopped(&snapshot.overview, &wanted.unit.name));
+        if has_stopped { Action::Start } else { Action::Keep }
     } else if versions.is_empty() {
         Action::Create
     } else if versions == [Some(service.state.version.clone())].into()

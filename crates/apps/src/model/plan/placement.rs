@@ -16,8 +16,13 @@ use crate::model::unit::{anchor_name, anchor_text};
 use crate::model::{Problem, enumerate};
 
 impl ServicePlan {
-    fn starts_replicas(&self) -> bool {
+    pub fn starts_replicas(&self) -> bool {
         self.replicas.iter().any(|wanted| !wanted.is_stored)
+    }
+
+    /// Whether its new replicas may run only on the machines on which its paths, devices and addresses were found.
+    pub fn is_restricted(&self) -> bool {
+        !self.rules.nodes.is_empty()
     }
 }
 
@@ -89,7 +94,9 @@ impl Plan {
     ) -> Result<BTreeMap<String, String>, Problem> {
         let mut groups = Vec::new();
         for group in self.groups(target) {
-            let is_untouched = group.services().all(|service| self.services[service].action == Action::Keep);
+            let is_untouched = group
+                .services()
+                .all(|service| matches!(self.services[service].action, Action::Keep | Action::Start));
             match group.recorded_node(snapshot) {
                 Err(problem) if is_untouched && group.is_on_lost_machine(snapshot) => {
                     self.unavailable
@@ -97,6 +104,9 @@ impl Plan {
                 }
                 _ => groups.push((group.node(snapshot, survey)?, group)),
             }
+        }
+        for (_, part) in self.services.iter_mut().filter(|(name, _)| self.unavailable.contains_key(*name)) {
+            part.action = Action::Keep;
         }
         // The groups without a choice come first.
         groups.sort_by_key(|(node, _)| node.is_none());
@@ -215,7 +225,9 @@ impl Locator<'_> {
 
 fn misfit(unit: &str, reason: &str) -> Problem {
     let service = UnitName::parse(unit).map_or(unit, |name| name.service);
-    let fix = "change its constraints, replicas, host ports or memory reservation, or add a machine. \
-               A service with data stays on its machine until `corediscover app move`";
+    let fix = format!(
+        "change its constraints, replicas, host ports or memory reservation, or add a machine. \
+         A service with data stays on its machine until `corediscover app move {service} HOST`"
+    );
     Problem::new(format!("services.{service}"), reason, fix)
 }

@@ -2,6 +2,7 @@
 //!
 //! Each service has a sequence of steps. The sequences advance together, as far as `depends_on` allows.
 
+mod commands;
 mod monitor;
 mod steps;
 
@@ -12,17 +13,18 @@ use corediscover_base::duration;
 use corediscover_catalog::schedule::application::UnitName;
 use corediscover_catalog::schedule::detail::{self, NO_IMAGE, PULL_FAILED};
 use corediscover_catalog::schedule::messages::Health;
-use corediscover_catalog::schedule::overview::{Overview, UnitView};
+use corediscover_catalog::schedule::overview::{CopyView, Overview, UnitView};
 use corediscover_catalog::schedule::rows::Phase;
 use corediscover_scheduler::fleetctl::scheduled::is_online;
 use corediscover_scheduler::model::progress::{Progress, progress};
 
 use self::monitor::Monitor;
 use self::steps::Step;
+pub(super) use self::steps::dependencies;
 use super::plan::{Action, Plan};
 use super::record::{Condition, Revision};
-use super::restart::Restart;
 use super::snapshot::Snapshot;
+use super::stopping::{is_stopped, stop_progress};
 use super::target::{Service, Target};
 
 /// The time for a replica to recover from a crash. It allows for one restart.
@@ -37,9 +39,19 @@ const REMAINING_SEQUENCE: &str = "(remaining)";
 /// A change to the table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Order {
-    Launch { unit: String, hold: bool },
-    Advance { unit: String, node: String },
+    Launch {
+        unit: String,
+        hold: bool,
+    },
+    Advance {
+        unit: String,
+        node: String,
+    },
     Restart(String),
+    /// Stops a unit, which stays on its machine.
+    Suspend(String),
+    /// Starts a stopped unit.
+    Resume(String),
     Destroy(String),
 }
 
@@ -49,6 +61,8 @@ pub struct Tick {
     pub orders: Vec<Order>,
     /// The units that have become ready.
     pub ready: Vec<String>,
+    /// The suspended units that have ended.
+    pub stopped: Vec<String>,
     pub waiting: Vec<Waiting>,
 }
 
@@ -111,7 +125,8 @@ impl Rollout {
     pub fn new(plan: &Plan, target: &Target, snapshot: &Snapshot, timeout: Duration) -> Self {
         let changes = |name: &String, is_direct: bool| {
             plan.services.get(name).is_some_and(|part| {
-                part.action == Action::Create || (is_direct && part.action == Action::Update)
+                matches!(part.action, Action::Create | Action::Start)
+                    || (is_direct && part.action == Action::Update)
             })
         };
         let states = target.states();
@@ -142,7 +157,7 @@ impl Rollout {
                     steps,
                     stage,
                     depends_on,
-                    is_new: part.action == Action::Create,
+                    is_new: matches!(part.action, Action::Create | Action::Start),
                     recovery_time,
                     ..Sequence::default()
                 },
@@ -189,8 +204,9 @@ impl Rollout {
     /// Neither restarts nor waits for the replicas that the plan keeps, and that are already not ready.
     pub fn ignore_unready(&mut self, plan: &Plan, overview: &Overview) {
         let kept = plan.wanted().filter(|wanted| wanted.is_stored).map(|wanted| &wanted.unit.name);
+        let launched = kept.filter(|unit| !is_stopped(overview, unit));
         let ignored: BTreeSet<&String> =
-            kept.filter(|unit| progress(overview, unit, None, true) != Progress::Done).collect();
+            launched.filter(|unit| progress(overview, unit, None, true) != Progress::Done).collect();
         for step in self.sequences.values_mut().flat_map(|sequence| &mut sequence.steps) {
             if let Step::Start(units) | Step::Wait(units) = step {
                 units.retain(|unit| !ignored.contains(unit));
@@ -211,56 +227,6 @@ impl Rollout {
                 self.monitor.add(wanted.unit.name.clone(), Duration::from_secs(state.monitor_seconds));
             }
         }
-    }
-
-    pub fn wait_for(unit: &str, timeout: Duration) -> Self {
-        let is_job = UnitName::parse(unit).is_some_and(|name| name.replica().is_none());
-        let recovery_time = if is_job { Duration::ZERO } else { RECOVERY_TIME_WITH_NEW_DEPENDENCIES };
-        let sequence = Sequence {
-            steps: [Step::Wait(vec![unit.to_owned()])].into(),
-            recovery_time,
-            ..Sequence::default()
-        };
-        Self::with_sequences([(String::new(), sequence)].into(), BTreeSet::new(), timeout)
-    }
-
-    /// Restarts the units of each service, one at a time.
-    pub fn restart(services: &BTreeMap<String, Restart>, timeout: Duration) -> Self {
-        let sequence = |Restart { units, stand_in }: &Restart| {
-            let stand_in = stand_in.iter().map(|wanted| vec![wanted.unit.name.clone()]);
-            let restarts = units.iter().cloned().map(Step::Restart);
-            let steps = stand_in.clone().map(Step::Start).chain(restarts).chain(stand_in.map(Step::Stop));
-            Sequence {
-                steps: steps.collect(),
-                recovery_time: RECOVERY_TIME_WITH_NEW_DEPENDENCIES,
-                ..Sequence::default()
-            }
-        };
-        let stand_ins = services.values().flat_map(|service| &service.stand_in);
-        Self::with_sequences(
-            services.iter().map(|(name, service)| (name.clone(), sequence(service))).collect(),
-            stand_ins.filter(|wanted| !wanted.is_stored).map(|wanted| wanted.unit.name.clone()).collect(),
-            timeout,
-        )
-    }
-
-    /// Stops units, each service before those on which it depends.
-    pub fn stop(units: impl Iterator<Item = String>, revision: Option<&Revision>, timeout: Duration) -> Self {
-        let mut by_service: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        for unit in units {
-            by_service
-                .entry(UnitName::parse(&unit).map_or("", |name| name.service).to_owned())
-                .or_default()
-                .push(unit);
-        }
-        let states = revision.map(|revision| revision.services.clone()).unwrap_or_default();
-        let sequences = by_service.into_iter().map(|(name, units)| {
-            let dependents =
-                states.keys().filter(|other| steps::dependencies(&states, other).contains_key(&name));
-            let depends_on = dependents.map(|other| (other.clone(), Condition::Ready)).collect();
-            (name, Sequence { steps: [Step::Stop(units)].into(), depends_on, ..Sequence::default() })
-        });
-        Self::with_sequences(sequences.collect(), BTreeSet::new(), timeout)
     }
 
     fn with_sequences(
@@ -332,7 +298,7 @@ impl Rollout {
             .get(name)
             .map(|other| (other, other.steps.front()))
         {
-            Some((other, Some(Step::Start(units)))) => {
+            Some((other, Some(Step::Start(units) | Step::Resume(units)))) => {
                 *condition == Condition::Started && other.is_new && units.iter().all(is_registered)
             }
             Some((_, Some(_))) => false,
@@ -345,15 +311,21 @@ impl Rollout {
     fn orders(&mut self, step: &Step, overview: &Overview) -> Vec<Order> {
         let copies = |unit: &String| overview.units.get(unit).into_iter().flat_map(|unit| &unit.copies);
         match step {
-            Step::Start(units) => {
+            Step::Start(units) | Step::Resume(units) => {
+                let reruns = matches!(step, Step::Resume(_));
                 let order = |unit: &String| {
                     if self.pending.remove(unit) {
                         return Some(Order::Launch { unit: unit.clone(), hold: false });
                     }
-                    // An unhealthy database may be recovering.
-                    copies(unit)
-                        .any(|(_, copy)| copy.state.health == Health::Failed && !copy.state.is_unhealthy())
-                        .then(|| Order::Restart(unit.clone()))
+                    if is_stopped(overview, unit) {
+                        return Some(Order::Resume(unit.clone()));
+                    }
+                    let is_down = |copy: &CopyView| {
+                        // An unhealthy database may be recovering.
+                        (copy.state.health == Health::Failed && !copy.state.is_unhealthy())
+                            || (reruns && copy.state.has_completed())
+                    };
+                    copies(unit).any(|(_, copy)| is_down(copy)).then(|| Order::Restart(unit.clone()))
                 };
                 units.iter().filter_map(order).collect()
             }
@@ -362,7 +334,11 @@ impl Rollout {
                 vec![Order::Launch { unit: unit.clone(), hold: true }]
             }
             Step::Advance { unit, node } => vec![Order::Advance { unit: unit.clone(), node: node.clone() }],
+            Step::Restart(unit) if is_stopped(overview, unit) => vec![Order::Resume(unit.clone())],
             Step::Restart(unit) => vec![Order::Restart(unit.clone())],
+            Step::Suspend(units) => {
+                units.iter().filter(|unit| !is_stopped(overview, unit)).cloned().map(Order::Suspend).collect()
+            }
             Step::Wait(_) | Step::AwaitRemoval(_) | Step::Monitor => Vec::new(),
             Step::Stop(units) => {
                 self.stopping.extend(
@@ -387,9 +363,12 @@ impl Sequence {
         tick: &mut Tick,
     ) -> Result<bool, Failure> {
         let (units, node) = match &self.steps[0] {
-            Step::Start(units) | Step::Wait(units) | Step::Stop(units) | Step::AwaitRemoval(units) => {
-                (units.as_slice(), None)
-            }
+            Step::Start(units)
+            | Step::Wait(units)
+            | Step::Resume(units)
+            | Step::Suspend(units)
+            | Step::Stop(units)
+            | Step::AwaitRemoval(units) => (units.as_slice(), None),
             Step::Advance { unit, node } => (std::slice::from_ref(unit), Some(node.as_str())),
             Step::Restart(unit) => (std::slice::from_ref(unit), None),
             Step::Hold(_) | Step::Monitor => return Ok(true),
@@ -397,7 +376,9 @@ impl Sequence {
         let mut is_complete = true;
         for unit in units {
             let is_removed = matches!(self.steps[0], Step::AwaitRemoval(_));
+            let is_suspended = matches!(self.steps[0], Step::Suspend(_));
             let state = match stopping.get(unit) {
+                _ if is_suspended => stop_progress(overview, unit),
                 _ if is_removed && !overview.stopping.contains(unit) => continue,
                 _ if is_removed => progress(overview, unit, None, false),
                 Some(nodes) if nodes.iter().any(|node| is_online(overview, node)) => {
@@ -412,6 +393,10 @@ impl Sequence {
             let failure =
                 |reason: String, is_timeout| Err(Failure { unit: unit.clone(), reason, is_timeout });
             let reason = match state {
+                Progress::Done if is_suspended => {
+                    tick.stopped.push(unit.clone());
+                    continue;
+                }
                 Progress::Done => {
                     self.failing.remove(unit);
                     tick.ready.extend((!stopping.contains_key(unit) && node.is_none()).then(|| unit.clone()));

@@ -24,6 +24,11 @@ pub(super) enum Step {
         node: String,
     },
     Restart(String),
+    /// Starts the units that are stopped, have finished or have failed, and waits until all are ready.
+    Resume(Vec<String>),
+    /// Stops units, and keeps them on their machines.
+    Suspend(Vec<String>),
+    /// Destroys units.
     Stop(Vec<String>),
     /// Waits until units that are not in the table any more have stopped.
     AwaitRemoval(Vec<String>),
@@ -130,7 +135,7 @@ pub(super) fn of_service(
 
 /// The dependencies of a service, including those of its jobs. A rollback and a removal run no jobs, but a web
 /// service that depends only on its migration still needs the database.
-pub(super) fn dependencies(
+pub(in crate::model) fn dependencies(
     states: &BTreeMap<String, ServiceState>,
     service: &str,
 ) -> BTreeMap<String, Condition> {

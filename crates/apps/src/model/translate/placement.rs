@@ -232,8 +232,10 @@ impl Builder<'_> {
             let is_implied = self.description.follows.as_ref() == Some(name)
                 || service.links.iter().any(|link| link.split(':').next() == Some(name));
             if dependency.restart && !is_implied {
-                let text =
-                    format!("it has no effect; after an update of {name}, use `corediscover app restart`");
+                let text = format!(
+                    "it has no effect; after an update of {name}, run `corediscover app restart {}`",
+                    self.name
+                );
                 self.note(&format!("depends_on.{name}.restart"), text);
             }
         }

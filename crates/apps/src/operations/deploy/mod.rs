@@ -123,6 +123,7 @@ pub(super) fn deploy(
     }
     let remote = Remote::new(connection)?;
     reporter.refuse(checked.unselected_sharers(&remote)).context(UNCHANGED)?;
+    checked.check_reach(&remote).context(UNCHANGED)?;
     note_neighbours_and_upgrades(&checked, reporter);
     checked.warn(&remote, reporter);
     if options.dry_run {

@@ -13,7 +13,7 @@ use crate::model::container::VolumeSettings;
 use crate::model::image::{Inspection, PULLED};
 use crate::model::machine_call::{Call, Reply};
 use crate::model::machine_request::{self, Reports};
-use crate::operations::connection::{Completion, ContainerState, Host};
+use crate::operations::connection::{Completion, ContainerState, Host, StopSettings};
 use crate::relay::Request;
 
 const PULL: &str = include_str!("pull.sh");
@@ -76,6 +76,23 @@ impl Host for Machine {
     fn container_state(&self, container: &str) -> anyhow::Result<ContainerState> {
         let words = ["docker", "container", "inspect", "--format={{json .State}}", "--", container];
         Ok(serde_json::from_slice(&self.run_as_root(&words, &[])?.stdout)?)
+    }
+
+    fn stop_settings(&self, container: &str) -> anyhow::Result<Option<StopSettings>> {
+        let words = ["docker", "container", "inspect", "--format={{json .Config}}", "--", container];
+        let output = self.run_as_root(&words, &[])?;
+        Ok((output.code == 0).then(|| serde_json::from_slice(&output.stdout)).transpose()?)
+    }
+
+    fn stop_container(&self, container: &str, seconds: u32) -> anyhow::Result<()> {
+        // The command has to renew its lease meanwhile. If this fails, the unit stops the container by itself.
+        let script = r#"docker stop -t "$1" -- "$2" < /dev/null > /dev/null 2>&1 &"#;
+        self.run_as_root(&["sh", "-c", script, "sh", &seconds.to_string(), container], &[]).map(drop)
+    }
+
+    fn architecture(&self) -> anyhow::Result<String> {
+        let output = self.run_as_root(&["docker", "version", "--format={{.Server.Arch}}"], &[])?;
+        Ok(output.expect_success("a query of Docker")?.trim().to_owned())
     }
 
     fn journal(&self, unit: &str, seconds: i64) -> anyhow::Result<String> {

@@ -21,8 +21,46 @@ use crate::model::machine_facts::MachineFacts;
 use crate::model::pinning::Findings;
 use crate::workstation::docker;
 
-/// Connects to all working machines of the cluster.
+/// Connects to all working machines of the cluster. One is enough, so the failures of the others are only warnings.
 pub(super) fn connect<'a>(access: &'a Access, console: &mut dyn Console) -> anyhow::Result<Session<'a>> {
+    let mut held = HeldNotes { console, notes: Vec::new() };
+    let session = open(access, &mut held);
+    for note in held.notes {
+        let failure = note.strip_prefix("error: ").filter(|_| session.is_ok());
+        console.note(&failure.map_or_else(|| note.clone(), |failure| format!("warning: {failure}")));
+    }
+    session
+}
+
+/// Holds back the notes until the result is known.
+struct HeldNotes<'a> {
+    console: &'a mut dyn Console,
+    notes: Vec<String>,
+}
+
+impl Console for HeldNotes<'_> {
+    fn data(&mut self, text: &str) -> anyhow::Result<()> {
+        self.console.data(text)
+    }
+
+    fn bytes(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
+        self.console.bytes(bytes)
+    }
+
+    fn note(&mut self, text: &str) {
+        self.notes.push(text.to_owned());
+    }
+
+    fn verbatim_note(&mut self, text: &str) {
+        self.console.verbatim_note(text);
+    }
+
+    fn confirm(&mut self, question: &str) -> Option<bool> {
+        self.console.confirm(question)
+    }
+}
+
+fn open<'a>(access: &'a Access, console: &mut dyn Console) -> anyhow::Result<Session<'a>> {
     let mut session = Session::open(&access.machines, console)?;
     let overview = session.cluster().overview()?;
     if access.cluster_id.as_ref().is_some_and(|id| *id != overview.cluster) {

@@ -138,6 +138,28 @@ fn interrupted_rollback_is_finished_by_repeating_it() {
 }
 
 #[test]
+fn interrupted_stop_is_finished_by_repeating_it_and_undone_by_a_start() {
+    interrupt_at_every_step(&cluster_after(&[FIRST]), &Command::Stop(&[]), |cluster| {
+        let other = cluster.fork();
+        other.run(&Command::Start(&[])).assert_success();
+        FIRST.assert_runs_on(&other);
+        cluster.run(&Command::Stop(&[])).assert_success();
+        assert!(cluster.containers().is_empty());
+    });
+}
+
+#[test]
+fn interrupted_start_is_finished_by_repeating_it() {
+    let start = cluster_after(&[FIRST]);
+    start.run(&Command::Stop(&[])).assert_success();
+    interrupt_at_every_step(&start, &Command::Start(&[]), |cluster| {
+        cluster.run(&Command::Start(&[])).assert_success();
+        FIRST.assert_runs_on(cluster);
+        assert_eq!(cluster.take_observations().started, ["db:1", "web:1", "web:1"]);
+    });
+}
+
+#[test]
 fn ctrl_c_stops_an_update_and_releases_the_lease() {
     let cluster = cluster_after(&[FIRST]);
     let steps = cluster.fork().run(&SECOND.deploy()).steps;

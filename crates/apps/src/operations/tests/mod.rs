@@ -8,6 +8,7 @@ mod lease;
 mod placement;
 mod selection;
 mod simulation;
+mod stopping;
 
 use serde_json::{Value, json};
 

@@ -60,3 +60,24 @@ fn application_that_stays_together_scales_rolls_back_and_moves_as_a_whole() {
         assert_eq!(machines_of(&cluster, service), [target.to_owned()].into(), "{service}");
     }
 }
+
+#[test]
+fn build_is_for_the_architecture_of_the_machines() {
+    let cluster = TestCluster::new();
+    let run = cluster.run(&Command::Deploy(json!({"web": {"build": {}}})));
+    run.assert_prints("this computer is arm64").assert_prints("the build for linux/amd64");
+    let run = cluster.run(&Command::Deploy(json!({"web": {"build": {}, "platform": "linux/arm64"}})));
+    run.assert_failure().assert_prints("it would be built for arm64, but the machines are amd64");
+    assert!(!run.output.contains("building"), "{}", run.output);
+}
+
+#[test]
+fn unreachable_machine_is_not_taken_for_one_that_lacks_a_path() {
+    let cluster = TestCluster::new();
+    cluster.put_data("host-1", "/srv/media");
+    cluster.set_ssh("host-3", false);
+    let mount = json!({"type": "bind", "source": "/srv/media", "target": "/media", "read_only": true});
+    let run = cluster.run(&Command::Deploy(json!({"web": {"image": "web:1", "volumes": [mount]}})));
+    run.assert_failure().assert_prints("web would not run on host-3, although that machine works");
+    assert!(cluster.containers().is_empty());
+}

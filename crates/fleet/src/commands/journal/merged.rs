@@ -19,7 +19,7 @@ use crate::Machine;
 use crate::commands::connected::Fleet;
 use crate::commands::locate::{extend_to_copies, unknown_unit};
 use crate::commands::machines::MachineOptions;
-use crate::model::journal::entries::Format;
+use crate::model::journal::entries::{Format, short_name};
 use crate::model::journal::filters::selects;
 use crate::model::journal::tail::{self, Tail};
 
@@ -44,10 +44,19 @@ pub(super) fn print(
     }
     let mut unknown = options.units.clone();
     unknown.retain(|name| !copies.units.iter().any(|unit| selects(name, unit)));
-    let mut printer = Printer { output, unknown, code: fleet.code() };
-    let query = Arc::new(Query { options, since, known: copies.units, format, zone: zones::local() });
-    let (sender, live) = sync_channel(QUEUED_EVENTS_MAX);
-    let backlogs = start_readers(fleet.machines, &query, sender)?;
+    let printer = Printer { output, unknown, code: fleet.code() };
+    let query =
+        Query { options, since, known: copies.units, format, zone: zones::local(), name_of: short_name };
+    print_from(fleet.machines, query, printer)
+}
+
+pub(super) fn print_from(
+    machines: Vec<Machine>,
+    query: Query,
+    mut printer: Printer<'_>,
+) -> anyhow::Result<u8> {
+    let (query, (sender, live)) = (Arc::new(query), sync_channel(QUEUED_EVENTS_MAX));
+    let backlogs = start_readers(machines, &query, sender)?;
     printer.merge(&backlogs, query.options.lines)?;
     for name in &printer.unknown {
         report_failure(name, &unknown_unit(), printer.output);
@@ -59,7 +68,7 @@ pub(super) fn print(
     Ok(printer.code)
 }
 
-fn parse_format(name: Option<&str>) -> anyhow::Result<Format> {
+pub(super) fn parse_format(name: Option<&str>) -> anyhow::Result<Format> {
     match name {
         None | Some("short" | "short-iso") => Ok(Format::Labelled),
         Some("cat") => Ok(Format::Message),
@@ -96,11 +105,11 @@ fn start_readers(
     Ok(backlogs)
 }
 
-struct Printer<'a> {
-    output: &'a mut dyn Console,
+pub(super) struct Printer<'a> {
+    pub(super) output: &'a mut dyn Console,
     /// The requested names for which neither a unit nor an entry has been found.
-    unknown: Vec<String>,
-    code: u8,
+    pub(super) unknown: Vec<String>,
+    pub(super) code: u8,
 }
 
 impl Printer<'_> {

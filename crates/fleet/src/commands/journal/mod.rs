@@ -2,6 +2,7 @@
 
 mod merged;
 mod reader;
+mod session;
 mod single;
 mod zones;
 
@@ -10,6 +11,7 @@ use corediscover_host::console::{Console, Usage};
 use corediscover_host::hint::fault;
 use jiff::Timestamp;
 
+pub use self::session::run_in_session;
 use super::locate::{reach_holders, reach_listed};
 use super::machines::MachineOptions;
 use crate::Machine;
@@ -17,6 +19,9 @@ use crate::model::journal::since;
 use crate::model::schedule::{holders, whole_name};
 
 const DEFAULT_LINES: u32 = 10;
+
+/// Returns the name that the lines of a unit are labelled with.
+pub type UnitNamer = fn(&str) -> String;
 
 /// Options of `fleet journal`. The command's help describes the flags with the same names.
 pub struct Options {

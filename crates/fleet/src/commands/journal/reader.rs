@@ -10,19 +10,12 @@ use corediscover_ssh::Stream;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use super::{Options, check_exit, sudo_words};
+use super::{Options, UnitNamer, check_exit, sudo_words};
 use crate::Machine;
 use crate::model::journal::entries::{BYTES_MAX, Entry, Format, LineBuffer};
 use crate::model::journal::{filters, since};
 
-/// Runs its arguments until standard input ends. sshd does not signal a command when its connection closes, and an
-/// old journalctl notices that only when it next writes.
-const UNTIL_DISCONNECTED: &str = r#"exec 3<&0
-"$@" & command=$!
-{ read -r _ <&3; kill $command; } >/dev/null 2>&1 & watcher=$!
-wait $command; code=$?
-kill $watcher 2>/dev/null
-exit $code"#;
+const UNTIL_DISCONNECTED: &str = include_str!("until_disconnected.sh");
 
 /// The settings that all readers share.
 pub(super) struct Query {
@@ -32,6 +25,7 @@ pub(super) struct Query {
     pub(super) known: BTreeSet<String>,
     pub(super) format: Format,
     pub(super) zone: TimeZone,
+    pub(super) name_of: UnitNamer,
 }
 
 /// A formatted entry.
@@ -134,7 +128,7 @@ impl Reader<'_> {
         match Entry::parse(line) {
             Some(entry) => {
                 let unit = entry.unit(&query.options.units).filter(|_| Some(entry.time) >= query.since)?;
-                let text = entry.render(query.format, label, unit, &query.zone);
+                let text = entry.render(query.format, label, &(query.name_of)(unit), &query.zone);
                 Some(Event::Record(Record { time: entry.time, unit: unit.to_owned(), text }))
             }
             // Old releases print markers such as `-- No entries --` even between JSON lines.

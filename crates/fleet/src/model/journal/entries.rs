@@ -55,19 +55,24 @@ impl Entry {
     }
 
     /// Every line of a message gets the label, so that it cannot pass for a line of another unit.
-    pub(crate) fn render(&self, format: Format, machine: &str, unit: &str, zone: &TimeZone) -> String {
+    pub(crate) fn render(&self, format: Format, machine: &str, name: &str, zone: &TimeZone) -> String {
         let label = match format {
             Format::Json => return format!("{}\n", Value::Object(self.fields.clone())),
             Format::Message => String::new(),
             Format::Labelled => {
                 let time = self.time.to_zoned(zone.clone()).strftime("%FT%T%.3f%:z").to_string();
-                escaped(&format!("{time} {machine} {}: ", unit.strip_suffix(".service").unwrap_or(unit)))
+                escaped(&format!("{time} {machine} {name}: "))
             }
         };
         let message = self.fields.get("MESSAGE").map(field_text).unwrap_or_default();
         let lines = message.trim_end_matches('\n').split('\n');
         lines.map(|line| format!("{label}{}\n", escaped(line.trim_end_matches('\r')))).collect()
     }
+}
+
+/// The name of a unit in the lines of `fleet journal`.
+pub(crate) fn short_name(unit: &str) -> String {
+    unit.strip_suffix(".service").unwrap_or(unit).to_owned()
 }
 
 /// A field is a string, an array of bytes if it is not printable, or an array of those if it is repeated.
@@ -109,7 +114,7 @@ fn escaped(line: &str) -> String {
 mod tests {
     use serde_json::json;
 
-    use super::{BYTES_MAX, Entry, Format, LineBuffer, TimeZone};
+    use super::{BYTES_MAX, Entry, Format, LineBuffer, TimeZone, short_name};
 
     #[test]
     fn every_form_of_message_becomes_labelled_printable_lines() {
@@ -128,7 +133,7 @@ mod tests {
                 .iter()
                 .map(|line| format!("1970-01-01T00:00:01.500+00:00 one web@1: {line}\n"))
                 .collect();
-            assert_eq!(entry.render(Format::Labelled, "one", unit, &TimeZone::UTC), expected);
+            assert_eq!(entry.render(Format::Labelled, "one", &short_name(unit), &TimeZone::UTC), expected);
         }
     }
 

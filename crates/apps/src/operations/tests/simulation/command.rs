@@ -45,6 +45,12 @@ pub(crate) enum Command {
     Restart {
         service: &'static str,
     },
+    /// Without services, these two apply to all.
+    Stop(&'static [&'static str]),
+    Start(&'static [&'static str]),
+    StopWithin {
+        seconds: u32,
+    },
     Move {
         service: &'static str,
         kind: MoveKind,
@@ -81,6 +87,9 @@ impl Command {
                 controller.scale(&[(service.to_owned(), replicas)], reporter)
             }
             Self::Restart { service } => controller.restart(&[service.to_owned()], reporter),
+            Self::Stop(services) => controller.stop(&owned(services), None, reporter),
+            Self::Start(services) => controller.start(&owned(services), reporter),
+            Self::StopWithin { seconds } => controller.stop(&[], Some(seconds), reporter),
             Self::Move { service, kind } => {
                 let move_unit = |unit: &str, request: &MoveRequest, output: &mut dyn Console| {
                     let (cluster, hosts) = (&connection.cluster(), &mut MemoryHosts::new(terminal));
@@ -104,6 +113,10 @@ impl Command {
             Self::RemoveWithVolumes => remove(connection, application, true, TIMEOUT, reporter),
         }
     }
+}
+
+fn owned(services: &[&str]) -> Vec<String> {
+    services.iter().map(|service| (*service).to_owned()).collect()
 }
 
 fn options() -> Options {

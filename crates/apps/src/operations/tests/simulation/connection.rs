@@ -24,7 +24,9 @@ use crate::model::machine_request::{self, Reports};
 use crate::model::pinning::{Findings, FoundCopy};
 use crate::model::resources::Resource;
 use crate::model::short_digest;
-use crate::operations::connection::{Completion, Connection, ContainerState, HealthState, Host};
+use crate::operations::connection::{
+    Completion, Connection, ContainerState, HealthState, Host, StopSettings,
+};
 use crate::operations::images::Builder;
 use crate::operations::process::Process;
 use crate::relay::Request;
@@ -180,6 +182,19 @@ impl Host for MemoryHost<'_> {
         })
     }
 
+    fn stop_settings(&self, name: &str) -> anyhow::Result<Option<StopSettings>> {
+        self.terminal
+            .read(format!("stop settings of {name} on {}", self.node), |_| Ok(Some(StopSettings::default())))
+    }
+
+    fn stop_container(&self, name: &str, seconds: u32) -> anyhow::Result<()> {
+        self.terminal.write(format!("stop {name} on {} within {seconds}s", self.node), |_| Ok(()))
+    }
+
+    fn architecture(&self) -> anyhow::Result<String> {
+        Ok("amd64".to_owned())
+    }
+
     fn journal(&self, unit: &str, _: i64) -> anyhow::Result<String> {
         self.terminal.read(format!("journal of {unit} on {}", self.node), |world| {
             let container = world.machines[self.node].containers.get(unit);
@@ -268,12 +283,20 @@ pub(super) fn send_to_guard(
     }
 }
 
-/// A workstation without images, so that all images come from a registry.
+/// A workstation of another architecture and without images, so that all images come from a registry.
 pub(super) struct NoImages;
 
 impl Builder for NoImages {
-    fn build(&self, _: &[&str], _: bool) -> anyhow::Result<()> {
-        panic!("builds are not simulated")
+    fn build(&self, _: &[&str], _: bool, platform: Option<&str>) -> anyhow::Result<()> {
+        bail!("the build for {} is not simulated", platform.unwrap_or("the workstation"))
+    }
+
+    fn architecture(&self) -> anyhow::Result<String> {
+        Ok("arm64".to_owned())
+    }
+
+    fn default_platform(&self) -> anyhow::Result<Option<String>> {
+        Ok(None)
     }
 
     fn inspect_image(&self, _: &str) -> anyhow::Result<Inspection> {

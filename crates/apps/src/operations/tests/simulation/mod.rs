@@ -13,7 +13,7 @@
 //!
 //! A new command is a variant of [`Command`], and a new fault of the workstation is one of [`FaultKind`]. The behaviour
 //! of a container belongs in [`container`], and a rule that must always hold in [`oracle`]. A request that is not
-//! simulated, such as a build or a push, panics.
+//! simulated, such as a push, panics.
 
 mod command;
 mod connection;

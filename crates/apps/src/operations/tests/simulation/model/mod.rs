@@ -21,6 +21,7 @@ use self::steps::{Action, DATABASES, File, Node, PATH, Step, VOLUME};
 use super::container::State;
 use super::world::NODES;
 use super::{APPLICATION, Command, Fault, MoveKind, Run, Terminal, TestCluster};
+use crate::model::stopping::is_stopped;
 
 /// Long enough for all units to start or stop.
 const SETTLING_TIME: Duration = Duration::from_secs(20);
@@ -74,6 +75,8 @@ impl Operator {
             Action::ScaleWeb(replicas) => Command::Scale { service: "web", replicas },
             Action::ScaleDatabase { name, replicas } => Command::Scale { service: name, replicas },
             Action::Rollback => Command::Rollback(None),
+            Action::Stop => Command::Stop(&[]),
+            Action::Start => Command::Start(&[]),
             Action::Move(node) => Command::Move { service, kind: MoveKind::WithData(self.node(node)) },
             Action::MoveWithoutData(node) => {
                 self.cluster.accept_loss(&[VOLUME, PATH], &[self.node(node)]);
@@ -101,9 +104,12 @@ impl Operator {
         };
         self.may_lose_volume = match action {
             Action::Deploy(_) if has_succeeded && run.output.contains("is healthy, at revision") => false,
-            Action::Deploy(_) | Action::ScaleWeb(_) | Action::ScaleDatabase { .. } | Action::Rollback => {
-                self.may_lose_volume
-            }
+            Action::Deploy(_)
+            | Action::ScaleWeb(_)
+            | Action::ScaleDatabase { .. }
+            | Action::Rollback
+            | Action::Stop
+            | Action::Start => self.may_lose_volume,
             _ => true,
         };
         self.last_action = Some(action);
@@ -118,7 +124,11 @@ impl Operator {
         let scaled = match action {
             Action::ScaleWeb(_) => Some("web"),
             Action::ScaleDatabase { name, .. } => Some(name),
-            Action::Move(_) | Action::MoveWithoutData(_) | Action::CancelMove => None,
+            Action::Move(_)
+            | Action::MoveWithoutData(_)
+            | Action::CancelMove
+            | Action::Stop
+            | Action::Start => None,
             Action::Deploy(file)
                 if is_uninterrupted && self.is_settled && run.status == Some(EXIT_FAILED) =>
             {
@@ -216,10 +226,17 @@ impl Operator {
             own.filter(|container| container.state != State::Healthy).count()
         };
         let rows = self.cluster.ps();
-        let unwell = rows.iter().filter(|row| !row.ends_with("healthy")).count();
-        let mut alarms = self.cluster.overview().alarms;
+        let unwell = rows.iter().filter(|row| !row.ends_with("healthy") && !row.ends_with("stopped")).count();
+        let overview = self.cluster.overview();
+        // A stopped database still has an alarm while the machine with its data is lost.
+        let is_about_stopped = |message: &str| {
+            message.split_once(" waits for host-").is_some_and(|(unit, _)| is_stopped(&overview, unit))
+        };
+        let mut alarms = overview.alarms.clone();
         alarms.retain(|alarm| {
-            !alarm.may_be_intended() && alarm.message.contains(&format!("app.{APPLICATION}."))
+            !alarm.may_be_intended()
+                && alarm.message.contains(&format!("app.{APPLICATION}."))
+                && !is_about_stopped(&alarm.message)
         });
         assert!(troubled <= unwell, "`app ps` hides a problem: {rows:?}");
         assert_eq!(alarms.is_empty(), unwell == 0, "`app ps` and the alarms disagree: {rows:?} {alarms:?}");

@@ -66,6 +66,8 @@ pub(super) enum Action {
     ScaleWeb(u32),
     ScaleDatabase { name: &'static str, replicas: u32 },
     Rollback,
+    Stop,
+    Start,
     Move(Node),
     MoveWithoutData(Node),
     CancelMove,
@@ -139,6 +141,11 @@ pub(super) fn plan(seed: u64) -> Vec<Step> {
                 ]);
             }
             step => steps.push(step),
+        }
+    }
+    if rng.one_in(3) {
+        for action in [Action::Stop, Action::Start] {
+            steps.insert(1 + rng.below(steps.len()), Step::Run(action));
         }
     }
     steps

@@ -1,0 +1,171 @@
+//! `app stop`, `start`, `cp`, `stats` and `logs`, and a workstation that cannot reach every machine.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+use serde_json::Value;
+
+use super::project::{Project, container_of, inspect, workloads};
+use super::{assert_has, boot, others};
+use crate::host::Host as _;
+use crate::machines::{Machine, Network};
+use crate::manual;
+
+const DOCKERFILE: &str = r#"FROM scratch
+COPY busybox /bin/
+RUN ["/bin/busybox", "--install", "/bin"]
+COPY version /etc/
+CMD ["sh", "-c", "echo ready; trap exit TERM; httpd -f & wait"]
+"#;
+/// `db` ignores its stop signal.
+const COMPOSE: &str = "name: operated
+services:
+  db:
+    build: db
+    command: sleep 1d
+    stop_grace_period: 1h
+    volumes: [data:/data]
+  web:
+    build: web
+    depends_on: [db]
+    x-routes: [operated.example.com]
+    deploy: {replicas: 3}
+volumes:
+  data:
+";
+const DEPLOY: &str = "DOCKER_BUILDKIT=0 corediscover deploy";
+
+/// Removes the images that the test has built on the host.
+struct Images;
+
+impl Drop for Images {
+    fn drop(&mut self) {
+        drop(Command::new("docker").args(["image", "rm", "operated-db", "operated-web"]).output());
+    }
+}
+
+#[test]
+fn application_is_operated_from_a_workstation_that_reaches_one_machine() {
+    let network = Network::new(110);
+    let machines = boot(&network, [1, 2, 3]);
+    let (project, _images) = (Project::new(&machines), Images);
+    project.form_cluster();
+    project.run("fleetctl grace 10s; mkdir db; cp /bin/busybox db; echo 1 >db/version");
+    project.workstation.write("db/Dockerfile", DOCKERFILE);
+    project.write(COMPOSE);
+    assert_has(&project.run(&format!("cp -r db web; {DEPLOY}")), "web: http://operated.example.com/");
+
+    documented_commands_work(&project);
+    files_are_copied_in_both_directions(&project);
+    stopped_containers_survive_a_reboot(&project, &machines);
+    other_machines_are_reached_through_the_first(&project, &machines, &network);
+    dead_machine_is_only_noted(&project, &machines);
+}
+
+fn documented_commands_work(project: &Project) {
+    let [stop, start, copy, stats] = manual::lines("Stopping, copying and measuring");
+    assert_has(&project.run(&stop), "web is stopped.");
+    assert_has(&project.run("corediscover app list"), "1/1, 3 stopped");
+    assert_has(
+        &project.refusal("corediscover app -p operated exec web date"),
+        "`corediscover app -p operated start web",
+    );
+    assert_has(&project.run(&start), "web-3 is healthy");
+    assert_eq!(project.run(&format!("{copy}; cat backup/version")), "1\n");
+    assert_eq!(project.run(&stats).lines().count(), 5);
+
+    let rows: Vec<Value> =
+        serde_json::from_str(&project.run(&format!("{} --json web", stats.split('#').next().unwrap())))
+            .unwrap();
+    let places = |rows: &[Value]| {
+        rows.iter().map(|row| format!("{} {}", row["replica"], row["machine"])).collect::<Vec<_>>()
+    };
+    assert_eq!(places(&rows), places(&project.replicas("web")));
+    assert!(rows.iter().all(|row| row["pids"] == 2 && row["memory_bytes"].as_u64() > Some(0)), "{rows:?}");
+    assert_eq!(project.run("corediscover app stats --json | head -2").lines().count(), 2);
+    assert_has(&project.run("corediscover app logs web"), " web-2: ready\n");
+}
+
+fn files_are_copied_in_both_directions(project: &Project) {
+    project.run(
+        "mkdir -p 'my files/empty'; head -c 20M /dev/urandom >'my files/large'; ln -s /etc/passwd 'my files/link'
+        corediscover app cp 'my files' web:/copied
+        corediscover app cp --index 3 web:/copied back
+        diff -r --no-dereference 'my files' back
+        echo one >note; corediscover app cp --index 2 note web:/copied
+        corediscover app cp --index 2 web:/copied/note - | tar -xO | cmp - note
+        tar -cz note | corediscover app cp - web:/etc
+        corediscover app cp --index 3 web:/etc/. back; cmp note back/note",
+    );
+    assert_has(&project.refusal("corediscover app cp web:/copied/note missing"), "web-1 on host-");
+    project.refusal("tar -c 'my files' | head -c 1M | corediscover app cp - db:/data");
+    assert_eq!(project.run("corediscover app exec db ls /data; ls -A | grep -e missing -e -cp- || true"), "");
+}
+
+fn stopped_containers_survive_a_reboot(project: &Project, machines: &[Machine]) {
+    let (home, container) = (project.home("db", machines), container_of(&project.replicas("db")[0]));
+    let id = inspect(home, &container, "Id");
+    let output = project.run("corediscover app stop -t 1");
+    assert!(output.rfind("web-").unwrap() < output.find("stopping db-1").unwrap(), "{output}");
+    assert!(machines.iter().all(|machine| workloads(machine).is_empty()));
+    project.run("corediscover app cp note db:/outside-the-volume");
+    home.shut_down();
+    home.power_on();
+    home.until_running();
+    project.until("", |row| row["state"] == "stopped" && row["reason"] == "");
+    let status = home.until(&["corediscover", "status"], |text| text.contains("3 voters, 1 may fail"));
+    assert!(!status.contains("operated.example.com") && workloads(home).is_empty(), "{status}");
+
+    assert_has(&project.run(DEPLOY), "operated is healthy, at revision 1.");
+    assert_eq!(inspect(home, &container, "Id"), id);
+    assert_eq!(project.run("corediscover app exec db cat /outside-the-volume"), "one\n");
+}
+
+fn other_machines_are_reached_through_the_first(
+    project: &Project,
+    machines: &[Machine; 3],
+    network: &Network,
+) {
+    let [first, _, last] = machines;
+    let block =
+        |source: &str| format!("INPUT -p tcp -s {source} --dport 22 -j REJECT --reject-with tcp-reset");
+    for machine in others(machines, first) {
+        machine.shell(&format!("iptables -I {}", block(&network.host())));
+    }
+    project.run(&format!(
+        "sed -i /StrictHostKeyChecking/d .ssh/config; ssh-keygen -F {} -f .ssh/known_hosts >first",
+        first.address
+    ));
+    let deploy =
+        |version| format!("echo {version} >web/version; {DEPLOY} --machines host-1 --known-hosts first");
+    let output = project.run(&format!("{} 2>&1", deploy(2)));
+    assert_has(&output, "added the host key of host-3");
+    assert!(!output.contains("error:"), "{output}");
+    let placement = || {
+        let rows = project.run("corediscover app --machines host-1 ps --json web");
+        let rows: Vec<Value> = serde_json::from_str(&rows).unwrap();
+        rows.iter().map(|row| row["machine"].to_string()).collect::<BTreeSet<_>>()
+    };
+    assert_eq!(placement().len(), 3);
+
+    last.shell(&format!("iptables -I {}", block(&first.address)));
+    assert_has(&project.refusal(&deploy(3)), "web would not run on host-3");
+    assert_eq!(placement().len(), 3);
+    last.shell(&format!("iptables -D {}", block(&first.address)));
+    for machine in others(machines, first) {
+        machine.shell(&format!("iptables -D {}", block(&network.host())));
+    }
+}
+
+fn dead_machine_is_only_noted(project: &Project, machines: &[Machine]) {
+    let home = project.home("db", machines);
+    let victim = others(machines, home)[0];
+    victim.power_off();
+    home.until(&["corediscover", "fleet", "list-machines"], |text| !text.contains(&victim.address));
+    let logs = project.run(&format!("corediscover app --machines {} logs web 2>&1", home.name));
+    assert_has(&logs, &format!("note: the lines from {} are missing", victim.name));
+    assert!(!logs.contains("cannot connect"), "{logs}");
+    // This command lists all three machines.
+    let output = project.run(&format!("{DEPLOY} 2>&1"));
+    assert!(output.contains("at revision 3") && !output.contains("error:"), "{output}");
+}
