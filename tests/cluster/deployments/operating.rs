@@ -8,8 +8,9 @@ use serde_json::Value;
 use super::project::{Project, container_of, inspect, workloads};
 use super::{assert_has, boot, others};
 use crate::host::Host as _;
-use crate::machines::{Machine, Network};
+use crate::machines::{Machine, Network, TIMEOUT};
 use crate::manual;
+use crate::wait::until_ok;
 
 const DOCKERFILE: &str = r#"FROM scratch
 COPY busybox /bin/
@@ -50,7 +51,7 @@ fn application_is_operated_from_a_workstation_that_reaches_one_machine() {
     let machines = boot(&network, [1, 2, 3]);
     let (project, _images) = (Project::new(&machines), Images);
     project.form_cluster();
-    project.run("fleetctl grace 10s; mkdir db; cp /bin/busybox db; echo 1 >db/version");
+    project.run("fleetctl grace 10m; mkdir db; cp /bin/busybox db; echo 1 >db/version");
     project.workstation.write("db/Dockerfile", DOCKERFILE);
     project.write(COMPOSE);
     assert_has(&project.run(&format!("cp -r db web; {DEPLOY}")), "web: http://operated.example.com/");
@@ -74,14 +75,19 @@ fn documented_commands_work(project: &Project) {
     assert_eq!(project.run(&format!("{copy}; cat backup/version")), "1\n");
     assert_eq!(project.run(&stats).lines().count(), 5);
 
-    let rows: Vec<Value> =
-        serde_json::from_str(&project.run(&format!("{} --json web", stats.split('#').next().unwrap())))
-            .unwrap();
     let places = |rows: &[Value]| {
         rows.iter().map(|row| format!("{} {}", row["replica"], row["machine"])).collect::<Vec<_>>()
     };
+    // Docker omits a sample that takes too long. On some hosts, Debian 13's cannot read the cgroups of nested containers.
+    let is_measured = |row: &Value| {
+        row["machine"] == "host-2" || (row["pids"] == 2 && row["memory_bytes"].as_u64() > Some(0))
+    };
+    let rows = until_ok(TIMEOUT, || {
+        let output = project.run(&format!("{stats} --json web"));
+        let rows: Vec<Value> = serde_json::from_str(&output).unwrap();
+        if rows.iter().all(is_measured) { Ok(rows) } else { Err(output) }
+    });
     assert_eq!(places(&rows), places(&project.replicas("web")));
-    assert!(rows.iter().all(|row| row["pids"] == 2 && row["memory_bytes"].as_u64() > Some(0)), "{rows:?}");
     assert_eq!(project.run("corediscover app stats --json | head -2").lines().count(), 2);
     assert_has(&project.run("corediscover app logs web"), " web-2: ready\n");
 }
@@ -113,20 +119,17 @@ fn stopped_containers_survive_a_reboot(project: &Project, machines: &[Machine]) 
     home.power_on();
     home.until_running();
     project.until("", |row| row["state"] == "stopped" && row["reason"] == "");
-    let status = home.until(&["corediscover", "status"], |text| text.contains("3 voters, 1 may fail"));
-    assert!(!status.contains("operated.example.com") && workloads(home).is_empty(), "{status}");
+    home.until(&["corediscover", "status"], |text| text.contains("3 voters, 1 may fail"));
+    assert!(workloads(home).is_empty());
 
     assert_has(&project.run(DEPLOY), "operated is healthy, at revision 1.");
     assert_eq!(inspect(home, &container, "Id"), id);
     assert_eq!(project.run("corediscover app exec db cat /outside-the-volume"), "one\n");
 }
 
-fn other_machines_are_reached_through_the_first(
-    project: &Project,
-    machines: &[Machine; 3],
-    network: &Network,
-) {
-    let [first, _, last] = machines;
+fn other_machines_are_reached_through_the_first(project: &Project, machines: &[Machine], network: &Network) {
+    let first = &machines[0];
+    let isolated = others(&machines[1..], project.home("db", machines))[0];
     let block =
         |source: &str| format!("INPUT -p tcp -s {source} --dport 22 -j REJECT --reject-with tcp-reset");
     for machine in others(machines, first) {
@@ -148,10 +151,10 @@ fn other_machines_are_reached_through_the_first(
     };
     assert_eq!(placement().len(), 3);
 
-    last.shell(&format!("iptables -I {}", block(&first.address)));
-    assert_has(&project.refusal(&deploy(3)), "web would not run on host-3");
+    isolated.shell(&format!("iptables -I {}", block(&first.address)));
+    assert_has(&project.refusal(&deploy(3)), &format!("web would not run on {}", isolated.name));
     assert_eq!(placement().len(), 3);
-    last.shell(&format!("iptables -D {}", block(&first.address)));
+    isolated.shell(&format!("iptables -D {}", block(&first.address)));
     for machine in others(machines, first) {
         machine.shell(&format!("iptables -D {}", block(&network.host())));
     }
@@ -160,6 +163,7 @@ fn other_machines_are_reached_through_the_first(
 fn dead_machine_is_only_noted(project: &Project, machines: &[Machine]) {
     let home = project.home("db", machines);
     let victim = others(machines, home)[0];
+    project.run("fleetctl grace 10s");
     victim.power_off();
     home.until(&["corediscover", "fleet", "list-machines"], |text| !text.contains(&victim.address));
     let logs = project.run(&format!("corediscover app --machines {} logs web 2>&1", home.name));

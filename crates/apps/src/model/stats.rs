@@ -77,24 +77,29 @@ impl StatsRow {
             else {
                 continue;
             };
+            // Docker prints zeros for a stopped container, and if it cannot read the container's cgroup.
             let [memory_bytes, memory_limit_bytes] = pair(&line.mem_usage);
+            let memory_limit_bytes = memory_limit_bytes.filter(|limit| *limit > 0);
+            let pids = line.pids.parse().ok().filter(|count| *count > 0);
+            let has_cgroup = memory_limit_bytes.or(pids).is_some();
             let [network_received_bytes, network_sent_bytes] = pair(&line.network);
-            let [block_read_bytes, block_written_bytes] = pair(&line.block);
+            let [block_read_bytes, block_written_bytes] =
+                pair(&line.block).map(|bytes| bytes.filter(|_| has_cgroup));
             rows.push(Self {
                 name: label(&name.unit()),
                 service: name.service.to_owned(),
                 replica: name.replica().map(|(_, number)| number),
                 machine: node.to_owned(),
                 container: line.name.clone(),
-                cpu_percent: percent(&line.cpu),
-                memory_bytes,
+                cpu_percent: percent(&line.cpu).filter(|_| has_cgroup),
+                memory_bytes: memory_limit_bytes.and(memory_bytes),
                 memory_limit_bytes,
-                memory_percent: percent(&line.mem_perc),
+                memory_percent: memory_limit_bytes.and(percent(&line.mem_perc)),
                 network_received_bytes,
                 network_sent_bytes,
                 block_read_bytes,
                 block_written_bytes,
-                pids: line.pids.parse().ok(),
+                pids,
             });
         }
         Ok(rows)
@@ -150,5 +155,17 @@ mod tests {
         }]);
         assert_eq!(serde_json::to_value(&rows).unwrap(), expected);
         assert!(StatsRow::table(&rows).contains("1.5 MiB / 2 GiB"));
+    }
+
+    #[test]
+    fn container_without_a_cgroup_is_not_shown_as_idle() {
+        let line = json!({"Name": "app.shop.db.1", "CPUPerc": "0.00%", "MemUsage": "0B / 0B", "MemPerc": "0.00%",
+                          "NetIO": "9.6kB / 0B", "BlockIO": "0B / 0B", "PIDs": "0"});
+        let row = StatsRow::parse("shop", "host-1", &line.to_string()).unwrap().remove(0);
+        assert_eq!(
+            (row.cpu_percent, row.memory_bytes, row.block_read_bytes, row.pids),
+            (None, None, None, None)
+        );
+        assert_eq!(row.network_received_bytes, Some(9600));
     }
 }
