@@ -40,6 +40,7 @@ mod secure;
 pub mod settings;
 mod snapshot;
 mod startup;
+mod streams;
 pub mod units;
 pub mod up;
 mod wan;

@@ -27,6 +27,28 @@ static ADDING: Mutex<()> = Mutex::new(());
 /// Magic bytes of OpenSSH's binary key revocation list (KRL).
 const BINARY_LIST: &[u8] = b"SSHKRL\n";
 
+/// The error for a host that is in no `known_hosts` file. A caller that can verify the key may add it.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct UnknownHostKey {
+    message: String,
+    pub key: Vec<u8>,
+    /// The port of sshd.
+    pub port: u16,
+    known_as: (String, u16),
+    added_to: Option<PathBuf>,
+}
+
+impl UnknownHostKey {
+    /// Adds the key to the user's first file.
+    ///
+    /// # Errors
+    /// If the file cannot be written.
+    pub fn accept(&self) -> anyhow::Result<()> {
+        KnownFiles::add_to(self.added_to.as_deref(), &self.known_as, &self.key)
+    }
+}
+
 /// The `known_hosts` files that apply to a machine, with their content as of connection time.
 pub(super) struct KnownFiles<'a> {
     /// The user's files, then the system's.
@@ -130,13 +152,12 @@ impl<'a> KnownFiles<'a> {
                         quote(&path.display().to_string())
                     )
                 });
-                Err(fault(
-                    format!("the host key of {name} is not known: {kind} {print}{invalid}"),
-                    format!(
-                        "compare it with `ssh-keygen -lf` of the machine's /etc/ssh/ssh_host_*_key.pub; {}pass \
+                let message = format!("the host key of {name} is not known: {kind} {print}{invalid}");
+                let (known_as, added_to) = (self.route.known_as.clone(), self.added_to.clone());
+                Err(UnknownHostKey { message, key, port: self.route.port, known_as, added_to }).hint(format!(
+                    "compare it with `ssh-keygen -lf` of the machine's /etc/ssh/ssh_host_*_key.pub; {}pass \
                          --accept-new to add all unknown keys",
-                        add.unwrap_or_default()
-                    ),
+                    add.unwrap_or_default()
                 ))
             }
             Verdict::Changed(place) => Err(fault(
@@ -181,10 +202,13 @@ impl<'a> KnownFiles<'a> {
 
     /// Adds a host to the user's first file, as OpenSSH's `accept-new` does.
     fn add(&self, key: &[u8]) -> anyhow::Result<()> {
-        let (host, port) = &self.route.known_as;
+        Self::add_to(self.added_to.as_deref(), &self.route.known_as, key)
+    }
+
+    fn add_to(file: Option<&Path>, (host, port): &(String, u16), key: &[u8]) -> anyhow::Result<()> {
         let mut line = new_line(host, *port, key).context("cannot read the host key")?;
         line.push('\n');
-        let Some(path) = &self.added_to else { return Ok(()) };
+        let Some(path) = file else { return Ok(()) };
         let _turn = ADDING.lock();
         if let Some(dir) = path.parent().filter(|dir| !dir.as_os_str().is_empty())
             && !dir.exists()

@@ -35,6 +35,7 @@ pub use self::channel::Lost;
 pub use self::command::Stream;
 pub use self::config::Config;
 pub use self::connection::Connection;
+pub use self::host_key::UnknownHostKey;
 pub use self::identity::Keys;
 pub use self::input::has_unread_input;
 pub use self::login_key::{KeySource, LoginKey};

@@ -12,6 +12,7 @@ mod failures;
 mod forward;
 mod image_store;
 mod lifecycle;
+mod operating;
 mod outcomes;
 mod postgres;
 mod project;

@@ -22,7 +22,7 @@ use crate::model::target::Target;
 use crate::model::translate::UPGRADE;
 use crate::model::{enumerate, machine_request};
 
-/// What the machines have of a project's Compose containers.
+/// The result of searching the machines for a project's Compose containers.
 pub(super) enum Found {
     Nothing,
     Adoptable(Adoption),
@@ -145,7 +145,7 @@ impl Takeover {
                 "the proxy is not enabled on {}, so the published ports would close there",
                 self.adoption.node
             ),
-            "run `corediscover fleet up --apps` with the cluster's hosts first",
+            "first run `corediscover fleet up --apps`",
         ))
     }
 

@@ -66,6 +66,10 @@ impl<'a> Session<'a> {
         locate::connect(&mut self.fleet, self.options, overview, &[], &missing, output)
     }
 
+    pub(super) fn into_fleet(self) -> Fleet {
+        self.fleet
+    }
+
     pub fn cluster(&self) -> Cluster<'_> {
         self.fleet.cluster()
     }

@@ -123,6 +123,7 @@ pub(super) fn deploy(
     }
     let remote = Remote::new(connection)?;
     reporter.refuse(checked.unselected_sharers(&remote)).context(UNCHANGED)?;
+    checked.check_reach(&remote).context(UNCHANGED)?;
     note_neighbours_and_upgrades(&checked, reporter);
     checked.warn(&remote, reporter);
     if options.dry_run {
@@ -177,7 +178,7 @@ fn confirm(checked: &Checked, builder: &dyn Builder, reporter: &mut Reporter<'_>
         );
         let answer = reporter
             .console
-            .confirm(&format!("WARNING: {doubt}. It would get that application's volumes. Continue?"));
+            .confirm(&format!("warning: {doubt}. It would get that application's volumes. Continue?"));
         if !answer.unwrap_or(replacement != Replacement::All) {
             return Err(fault(
                 doubt,

@@ -13,34 +13,12 @@ use crate::model::container::VolumeSettings;
 use crate::model::image::{Inspection, PULLED};
 use crate::model::machine_call::{Call, Reply};
 use crate::model::machine_request::{self, Reports};
-use crate::operations::connection::{Completion, ContainerState, Host};
+use crate::operations::connection::{Completion, ContainerState, Host, StopSettings};
 use crate::relay::Request;
 
-/// Pulls with the Docker configuration on standard input, if there is one. `/run` is in memory. A new image
-/// gets a tag in the repository `$1`.
-const PULL: &str = r#"directory=$(mktemp -d -p /run) || exit
-    trap 'rm -rf "$directory"' EXIT HUP INT TERM
-    cat > "$directory/config.json"
-    [ ! -s "$directory/config.json" ] || export DOCKER_CONFIG="$directory"
-    repository=$1; shift
-for reference; do :; done
-image_id() { docker image inspect --format '{{.Id}}' -- "$reference" 2> /dev/null; }
-before=$(image_id)
-docker pull --quiet "$@" || exit
-after=$(image_id)
-[ "$after" = "$before" ] || docker tag -- "$reference" "$repository:${after#sha256:}""#;
-
-/// Prints the description of each of these volumes that exists.
-const INSPECT_VOLUMES: &str = r#"volumes=$(docker volume ls --quiet) || exit
-for name; do
-  if printf '%s\n' "$volumes" | grep -qxF -e "$name"; then docker volume inspect --format '{{json .}}' -- "$name" || exit; fi
-done"#;
-
-/// Deletes the volume or path `$1`, unless a container uses the volume.
-const DELETE: &str = r#"case $1 in
-    /*) rm -rf --one-file-system -- "$1" ;;
-    *) docker info > /dev/null && { ! docker volume inspect -- "$1" > /dev/null 2>&1 || docker volume rm -- "$1"; } ;;
-esac"#;
+const PULL: &str = include_str!("pull.sh");
+const INSPECT_VOLUMES: &str = include_str!("inspect_volumes.sh");
+const DELETE: &str = include_str!("delete_store.sh");
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -98,6 +76,23 @@ impl Host for Machine {
     fn container_state(&self, container: &str) -> anyhow::Result<ContainerState> {
         let words = ["docker", "container", "inspect", "--format={{json .State}}", "--", container];
         Ok(serde_json::from_slice(&self.run_as_root(&words, &[])?.stdout)?)
+    }
+
+    fn stop_settings(&self, container: &str) -> anyhow::Result<Option<StopSettings>> {
+        let words = ["docker", "container", "inspect", "--format={{json .Config}}", "--", container];
+        let output = self.run_as_root(&words, &[])?;
+        Ok((output.code == 0).then(|| serde_json::from_slice(&output.stdout)).transpose()?)
+    }
+
+    fn stop_container(&self, container: &str, seconds: u32) -> anyhow::Result<()> {
+        // The command has to renew its lease meanwhile. If this fails, the unit stops the container by itself.
+        let script = r#"docker stop -t "$1" -- "$2" < /dev/null > /dev/null 2>&1 &"#;
+        self.run_as_root(&["sh", "-c", script, "sh", &seconds.to_string(), container], &[]).map(drop)
+    }
+
+    fn architecture(&self) -> anyhow::Result<String> {
+        let output = self.run_as_root(&["docker", "version", "--format={{.Server.Arch}}"], &[])?;
+        Ok(output.expect_success("a query of Docker")?.trim().to_owned())
     }
 
     fn journal(&self, unit: &str, seconds: i64) -> anyhow::Result<String> {
