@@ -64,7 +64,11 @@ pub(super) fn record(matches: &ArgMatches) {
 }
 
 /// Chooses the cluster, and records that choice.
-pub(super) fn select(options: MachineOptions, purpose: Purpose, hosts: &[String]) -> anyhow::Result<MachineOptions> {
+pub(super) fn select(
+    options: MachineOptions,
+    purpose: Purpose,
+    hosts: &[String],
+) -> anyhow::Result<MachineOptions> {
     let options = corediscover_fleet::commands::selection::select(options, purpose, hosts)?;
     if let Some(cluster) = &options.remembered {
         selection().imply(&cluster.name, cluster.is_default);
@@ -98,7 +102,9 @@ impl Selection {
         let alias = (root.subcommand_name() == Some("fleet")).then_some(("user", "ssh_user"));
         for (id, name) in FLAGS.map(|id| (id, id)).into_iter().chain(alias).filter(|(id, _)| is_given(id)) {
             let values = matches.get_raw(id).into_iter().flatten();
-            flags.extend(values.map(|value| Flag::new(&name.replace('_', "-"), value.to_string_lossy().into_owned())));
+            flags.extend(
+                values.map(|value| Flag::new(&name.replace('_', "-"), value.to_string_lossy().into_owned())),
+            );
         }
         flags.extend(is_given(VAGRANT).then(|| Flag { name: VAGRANT.to_owned(), value: None }));
         let mut selection = Self { flags, implied: None };

@@ -56,7 +56,7 @@ impl Connection {
         if status.split(' ').nth(1) != Some("200") {
             return Err(fault(
                 format!("the agent at {address} responded to {path} with `{status}`: {}", body.trim()),
-                "run `corediscover doctor` on that machine to find the cause",
+                "run `corediscover fleet doctor` to find the cause",
             ));
         }
         serde_json::from_str(body).with_context(|| format!("cannot parse the agent's response to {path}"))

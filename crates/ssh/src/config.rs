@@ -65,7 +65,7 @@ impl Config {
         self.home.as_ref().map(|home| home.join(".ssh"))
     }
 
-    /// Resolves how to connect to a machine. `user` is the value of `--user`.
+    /// Resolves how to connect to a machine. `user` is the value of `--ssh-user`.
     pub(super) fn route(&self, target: &Target, user: Option<&str>) -> anyhow::Result<Route> {
         let system = rustix::system::uname();
         let here = LocalUser {
@@ -81,7 +81,7 @@ impl Config {
         if route.user.is_empty() {
             return Err(fault(
                 "USER is not set, so the user to log in as is unknown",
-                format!("specify a user with --user, or as in `core@{}`", target.host),
+                format!("specify a user with --ssh-user, or as in `core@{}`", target.host),
             ));
         }
         Ok(route)

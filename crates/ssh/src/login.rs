@@ -311,7 +311,7 @@ impl Login<'_> {
                  cannot provide"
             ),
             format!(
-                "use --user to log in as a user who needs only a key. Alternatively, append the lines `Match User \
+                "use --ssh-user to log in as a user who needs only a key. Alternatively, append the lines `Match User \
                  {user}` and `AuthenticationMethods {BY_KEY}` to that machine's /etc/ssh/sshd_config"
             ),
         )
@@ -337,7 +337,7 @@ impl Login<'_> {
         fault(
             format!("the machine accepts none of these keys for {user}: {tried}{unfit}"),
             format!(
-                "check the user (--user), or add your key there with `ssh-copy-id -p {port} {user}@{host}`"
+                "check the user (--ssh-user), or add your key there with `ssh-copy-id -p {port} {user}@{host}`"
             ),
         )
     }

@@ -15,7 +15,7 @@ use corediscover_fleet::model::schedule::whole_name;
 use corediscover_host::hint::{advise, causes};
 
 use super::connection::{self, ConnectionArgs, READ_INSTANCES, note_filtering};
-use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, remote};
+use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, hints, remote};
 
 /// Hint for a name that is not registered.
 const ELSEWHERE: &str =
@@ -88,9 +88,9 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
     output.data(&if args.json {
         serde_json::to_string_pretty(&Document { explanation: &explanation, units: &related.units })? + "\n"
     } else if is_unit {
-        units::text(&related).trim_start().to_owned()
+        hints::complete(units::text(&related).trim_start()).into_owned()
     } else {
-        text::text(&explanation) + &units::text(&related)
+        hints::complete(&(text::text(&explanation) + &units::text(&related))).into_owned()
     })?;
     if is_unit {
         return Ok(if related.units.values().any(units::has_problem) { EXIT_FAILED } else { EXIT_SUCCESS });

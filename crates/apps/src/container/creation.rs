@@ -11,6 +11,9 @@ use corediscover_catalog::schedule::application::UnitName;
 
 use crate::model::container::ContainerFile;
 
+/// This file exists while SELinux is enabled.
+const SELINUX: &str = "/sys/fs/selinux/enforce";
+
 /// A container's settings in one network.
 struct Attachment {
     network: String,
@@ -45,6 +48,9 @@ pub(super) async fn create(
     name: &UnitName<'_>,
     mut file: ContainerFile,
 ) -> anyhow::Result<()> {
+    if std::path::Path::new(SELINUX).exists() {
+        file.label_data();
+    }
     let mut attachments = attachments(&file).into_iter();
     if let Some(Attachment { network, endpoint }) = attachments.next() {
         file.host().network_mode = Some(network.clone());

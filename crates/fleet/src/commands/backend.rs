@@ -21,7 +21,7 @@ impl Backend {
         if let Some(agent) = options.agent()? {
             return Ok(Self::Agent(Box::new(agent)));
         }
-        let mut fleet = Fleet::reach(options, output)?;
+        let mut fleet = Fleet::reach_listed(options, output)?;
         let has_scheduler = !options.no_scheduler && fleet.has_scheduler();
         if has_scheduler {
             fleet.excuse_down();

@@ -32,7 +32,7 @@ pub fn run(machines: &MachineOptions, path: &Path, output: &mut dyn Console) -> 
     if path.is_dir() {
         return Err(fault(format!("{} is a directory", path.display()), "name a file, such as cluster.snap"));
     }
-    let fleet = Fleet::reach(machines, output)?;
+    let fleet = Fleet::reach_listed(machines, output)?;
     let (bytes, catalog) = fleet.on_any(fetch).context("cannot take a snapshot").hint(
         "check the cluster with `corediscover fleet doctor`; with your own ACLs, pass a management token with --token-file",
     )?;

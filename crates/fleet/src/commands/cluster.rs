@@ -6,6 +6,7 @@ use corediscover_host::hint::fault;
 use serde::Serialize;
 
 use super::connected::Fleet;
+use super::locate;
 use super::machines::MachineOptions;
 use super::remembered::{self, Clusters};
 use super::selection::unknown;
@@ -43,7 +44,7 @@ pub fn list(json: bool, output: &mut dyn Console) -> anyhow::Result<u8> {
 
 /// Remembers the cluster of `host`, under the name in `options` or else under a default name.
 pub fn add(options: &MachineOptions, host: &str, output: &mut dyn Console) -> anyhow::Result<u8> {
-    let fleet = Fleet::reach_hosts("add", &[host.to_owned()], options, output)?;
+    let mut fleet = Fleet::reach_hosts("add", &[host.to_owned()], options, output)?;
     let Some(machine) = fleet.machines.first() else { return Ok(fleet.code()) };
     if !machine.has_agent() {
         return Err(fault(
@@ -52,6 +53,7 @@ pub fn add(options: &MachineOptions, host: &str, output: &mut dyn Console) -> an
         ));
     }
     machine.check_access()?;
+    locate::add_unlisted(&mut fleet, options, output)?;
     if let Some(name) = &options.cluster
         && Clusters::read()?
             .get(name)

@@ -9,7 +9,7 @@ use corediscover_ssh::{Settings, restore_at_signals};
 use super::available::{self, Attempt};
 use super::machines::{ListSource, MachineOptions, SelectedMachines};
 use super::relay::SshRelay;
-use super::remembered;
+use super::{locate, remembered};
 use crate::model::membership::Absence;
 use crate::model::schedule::Candidate;
 use crate::{Machine, on_all};
@@ -21,11 +21,23 @@ pub(super) struct Fleet {
     pub(super) failed: Vec<String>,
     /// The part of `failed` that the cluster knows to be down.
     pub(super) down: Vec<String>,
+    /// The machine-ids of the machines that were not listed, and are reached through another one.
+    pub(super) indirect: Vec<String>,
 }
 
 impl Fleet {
-    /// Connects to all selected machines in parallel, and reports each failure.
+    /// Connects to all selected machines in parallel, and reports each failure. A remembered cluster includes the machines that
+    /// others have added.
     pub(super) fn reach(options: &MachineOptions, output: &mut dyn Console) -> anyhow::Result<Self> {
+        let mut fleet = Self::reach_listed(options, output)?;
+        if options.source == ListSource::Remembered {
+            locate::add_unlisted(&mut fleet, options, output)?;
+        }
+        Ok(fleet)
+    }
+
+    /// Like [`Fleet::reach`], for a command that does not need all machines.
+    pub(super) fn reach_listed(options: &MachineOptions, output: &mut dyn Console) -> anyhow::Result<Self> {
         if options.source == ListSource::Remembered {
             Self::reach_available(&options.targets()?, options, output)
         } else {

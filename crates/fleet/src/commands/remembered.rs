@@ -13,7 +13,7 @@ use corediscover_ssh::model::machines::{SSH_PORT, Target};
 use serde::{Deserialize, Serialize};
 
 use super::connected::Fleet;
-use super::machines::{MACHINES_VARIABLE, MachineOptions};
+use super::machines::{ListSource, MACHINES_VARIABLE, MachineOptions};
 use crate::{Machine, on_all};
 
 /// The variable that provides the default for `--cluster`.
@@ -51,7 +51,9 @@ impl Entry {
     fn of(fleet: &Fleet, options: &MachineOptions) -> Self {
         let absolute = |path: &PathBuf| std::path::absolute(path).ok();
         let by_id = |value: fn(&Machine) -> String| {
-            fleet.machines.iter().map(|machine| (machine.survey.machine_id.clone(), value(machine))).collect()
+            let direct =
+                fleet.machines.iter().filter(|machine| !fleet.indirect.contains(&machine.survey.machine_id));
+            direct.map(|machine| (machine.survey.machine_id.clone(), value(machine))).collect()
         };
         Self {
             id: String::new(),
@@ -204,7 +206,12 @@ pub(super) fn store(
     let mut entry = Entry::of(fleet, options);
     // A configuration file can override the name in the unit.
     let statuses = on_all(&fleet.machines, |machine| machine.cluster_status().unwrap_or_default(), |_, _| {});
-    for (machine, status) in fleet.machines.iter().zip(statuses) {
+    for (machine, status) in fleet
+        .machines
+        .iter()
+        .zip(statuses)
+        .filter(|(one, _)| !fleet.indirect.contains(&one.survey.machine_id))
+    {
         entry
             .nodes
             .extend(status["node"].as_str().map(|node| (machine.survey.machine_id.clone(), node.to_owned())));
@@ -220,6 +227,31 @@ pub(super) fn store(
         announce(clusters, &name, output);
         Ok(name)
     })
+}
+
+/// Adds machines that a colleague has set up, so that the cluster stays reachable when the remembered ones are gone.
+pub(super) fn learn(options: &MachineOptions, machines: &[&Machine]) {
+    let Some(cluster) = options
+        .remembered
+        .as_ref()
+        .filter(|_| options.source == ListSource::Remembered && !machines.is_empty())
+    else {
+        return;
+    };
+    let learned = Clusters::update(|clusters| {
+        if let Some(entry) = clusters.clusters.get_mut(&cluster.name) {
+            for Machine { target, survey, .. } in machines {
+                // A replacement may have the address of a machine that is still remembered.
+                entry
+                    .machines
+                    .retain(|_, known| Target::parse(known).is_ok_and(|known| !is_same_host(&known, target)));
+                entry.machines.entry(survey.machine_id.clone()).or_insert_with(|| target.spoken());
+            }
+        }
+        Ok(())
+    });
+    // With a read-only home directory, the next command finds these machines again.
+    drop(learned);
 }
 
 /// Makes the hints that follow select the cluster by its name.

@@ -98,7 +98,12 @@ pub fn select(
     }
     let is_default = name_in_environment().map_or(clusters.clusters.len() == 1, |variable| variable == name);
     Ok(MachineOptions {
-        remembered: Some(Remembered { name: name.to_owned(), is_default, is_named: is_known, entry: entry.clone() }),
+        remembered: Some(Remembered {
+            name: name.to_owned(),
+            is_default,
+            is_named: is_known,
+            entry: entry.clone(),
+        }),
         user: options.user.or(login.user),
         identity: if options.identity.is_empty() { login.identity } else { options.identity },
         known_hosts: options.known_hosts.or(login.known_hosts),

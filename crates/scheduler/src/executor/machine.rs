@@ -7,8 +7,9 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use corediscover_base::metadata::{Metadata, parse_pairs};
 use corediscover_base::unit_file::lines;
+use corediscover_catalog::network::RESOLVER;
 use corediscover_catalog::schedule::inventory::{
-    APPLICATIONS, ATTACHMENTS, CONTAINER_FORMAT_2, IMAGES, Inventory, LASTING_CONTAINERS,
+    APPLICATIONS, ATTACHMENTS, CONTAINER_FORMAT_2, IMAGES, Inventory, LASTING_CONTAINERS, WITHOUT_RESOLVER,
 };
 use corediscover_catalog::schedule::messages::{Assignment, Health, Plan, Report};
 use corediscover_catalog::schedule::signer::Signer;
@@ -16,6 +17,7 @@ use corediscover_catalog::schedule::{LEASE, METADATA_FILE, SIGNERS_FILE, STATE_D
 use corediscover_client::Client;
 use corediscover_host::files::read_text;
 use corediscover_host::hint::causes;
+use corediscover_host::interfaces;
 use corediscover_host::machine_id;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -72,6 +74,15 @@ pub(super) struct Machine<'a> {
     marker_errors: ErrorLog,
 }
 
+/// The resolver has its own address while it serves containers.
+fn report_resolver(inventory: &mut Inventory) {
+    if interfaces::addresses().is_ok_and(|all| all.iter().all(|(_, address)| *address != RESOLVER)) {
+        inventory.abilities.insert(WITHOUT_RESOLVER.to_owned());
+    } else {
+        inventory.abilities.remove(WITHOUT_RESOLVER);
+    }
+}
+
 impl<'a> Machine<'a> {
     pub(super) fn open(
         client: &'a Client,
@@ -80,13 +91,14 @@ impl<'a> Machine<'a> {
     ) -> anyhow::Result<Self> {
         let saved = unit_files::read_records()?;
         let machine_id = machine_id::read(Path::new(machine_id::MACHINE_ID_FILE))?.to_string();
-        let inventory = Inventory {
+        let mut inventory = Inventory {
             abilities: [APPLICATIONS, ATTACHMENTS, CONTAINER_FORMAT_2, IMAGES, LASTING_CONTAINERS]
                 .map(str::to_owned)
                 .into(),
             memory: memory::read(),
             ..Inventory::default()
         };
+        report_resolver(&mut inventory);
         Ok(Self {
             client,
             deadline,
@@ -322,6 +334,7 @@ impl<'a> Machine<'a> {
         self.report.units = states;
         self.report.epoch = self.checked.as_ref().map_or(0, |checked| checked.plan.epoch);
         self.report.inventory.failed_pulls = executor.failed_pulls();
+        report_resolver(&mut self.report.inventory);
         self.executor = executor;
         self.start_image_jobs();
         let withdrawn =

@@ -73,6 +73,7 @@ fn shortage_advice(overview: &Overview, name: &str, node: &str, shortage: &Short
     let free_memory = format!("lower ReserveMemory= in this or another unit on {node}");
     match shortage {
         Shortage::OldRelease(_) => format!("upgrade {node} with `corediscover fleet up --binary FILE`"),
+        Shortage::Resolver => "run `corediscover fleet up --install-packages`".to_owned(),
         Shortage::Image(image) => {
             format!("run `corediscover fleet push {}` with {node} in --machines", quote(image))
         }

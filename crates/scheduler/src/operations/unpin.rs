@@ -55,7 +55,7 @@ pub(super) fn check(
     let pin = overview.pins.get(name).ok_or_else(|| {
         fault(
             format!("{name} is not pinned, or the agent is too old to report pins"),
-            "`corediscover explain UNIT` on a member shows a unit's pin",
+            "`corediscover explain UNIT` shows a unit's pin",
         )
     })?;
     if let Some(node) = to.as_ref().filter(|node| !overview.pinnable.contains(*node)) {

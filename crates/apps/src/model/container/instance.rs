@@ -1,5 +1,6 @@
 //! Turns the container of a version into that of one replica, or of `app run`.
 
+use crate::model::local::DATA_DIRECTORY;
 use corediscover_catalog::schedule::application::UnitName;
 use corediscover_registration::application::{LABEL, Registration};
 use serde::{Deserialize, Serialize};
@@ -98,6 +99,19 @@ impl ContainerFile {
         self.set_label(COMPOSE_NUMBER, &replica_number(name).to_string());
         let is_one_off = self.host().auto_remove == Some(true);
         self.set_label(COMPOSE_ONE_OFF, if is_one_off { "True" } else { "False" });
+    }
+
+    /// Lets containers use the mounts in our own data directory under SELinux. As in Compose, other paths need `z` in the file.
+    pub fn label_data(&mut self) {
+        let is_ours =
+            |bind: &&mut String| bind.strip_prefix(DATA_DIRECTORY).is_some_and(|rest| rest.starts_with('/'));
+        for bind in self.host().binds.iter_mut().flatten().filter(is_ours) {
+            match bind.splitn(3, ':').nth(2) {
+                None => bind.push_str(":z"),
+                Some(options) if options.split(',').any(|option| option.eq_ignore_ascii_case("z")) => {}
+                Some(_) => bind.push_str(",z"),
+            }
+        }
     }
 
     /// Applies [`Self::resolver`]. Docker would resolve an alias itself, to the containers on the same machine.

@@ -10,7 +10,8 @@ use super::Board;
 use crate::schedule::application::{Declaration, PREFIX};
 use crate::schedule::images::named_references;
 use crate::schedule::inventory::{
-    APPLICATIONS, ATTACHMENTS, CONTAINER_FORMAT_2, IMAGES, Inventory, LASTING_CONTAINERS, normalize_reference,
+    APPLICATIONS, ATTACHMENTS, CONTAINER_FORMAT_2, IMAGES, Inventory, LASTING_CONTAINERS, WITHOUT_RESOLVER,
+    normalize_reference,
 };
 use crate::schedule::rows::Role;
 
@@ -23,6 +24,8 @@ pub enum Shortage {
     /// The field names the feature.
     #[error("its agent or executor is too old for {0}, or has not reported yet")]
     OldRelease(&'static str),
+    #[error("its containers cannot resolve names, because systemd-resolved does not serve them")]
+    Resolver,
     #[error("it does not have the pushed image {0} (fleet push)")]
     Image(String),
     #[error(
@@ -123,8 +126,19 @@ impl Board<'_> {
             || !rules.replaces.is_empty()
     }
 
+    /// Only a new replica is refused. One that is there already may be serving, or waiting for the resolver after a reboot.
+    fn missing_resolver(&self, name: &str, node: &str) -> Option<Shortage> {
+        if !self.inventory(node).abilities.contains(WITHOUT_RESOLVER) {
+            return None;
+        }
+        let (number, host) = (self.number(name)?, &self.hosts[node]);
+        let is_new = !host.copies.contains_key(&number) && !host.pinned.contains(&number);
+        let declaration = Declaration::read(name, &self.table.units[name].signed.text)?;
+        (is_new && declaration.get(Declaration::NAME).is_some()).then_some(Shortage::Resolver)
+    }
+
     pub(super) fn shortage(&self, name: &str, node: &str) -> Option<Shortage> {
-        self.missing_software(name, node).or_else(|| {
+        self.missing_software(name, node).or_else(|| self.missing_resolver(name, node)).or_else(|| {
             let shortage = self.missing_memory(&[name], node)?;
             (!self.may_return(self.number(name)?, node)).then_some(shortage)
         })

@@ -9,11 +9,13 @@ use corediscover_catalog::schedule::overview::{MachineView, Overview};
 use corediscover_catalog::schedule::rows::Presence;
 use corediscover_host::console::Console;
 use corediscover_host::hint::fault;
+use corediscover_scheduler::fleetctl::scheduled::is_online;
 use corediscover_scheduler::operations::cluster::Cluster;
 use corediscover_scheduler::operations::report::report_failure;
 
 use super::connected::Fleet;
 use super::machines::MachineOptions;
+use super::remembered;
 use crate::Machine;
 use crate::model::journal::filters::selects;
 use crate::model::schedule::{holders, whole_name};
@@ -46,7 +48,7 @@ pub(super) fn unknown_unit() -> anyhow::Error {
 
 /// Connects to the listed machines, or to none if the command uses an agent.
 pub(super) fn reach_listed(options: &MachineOptions, output: &mut dyn Console) -> anyhow::Result<Fleet> {
-    if options.uses_agent() { Ok(Fleet::default()) } else { Fleet::reach(options, output) }
+    if options.uses_agent() { Ok(Fleet::default()) } else { Fleet::reach_listed(options, output) }
 }
 
 /// Connects to the listed machines, and to the machines of those scheduled units that none of them has.
@@ -125,6 +127,33 @@ fn read_overview(fleet: &Fleet, options: &MachineOptions) -> anyhow::Result<Opti
     }))
 }
 
+/// Adds all working machines that the scheduler knows. It does nothing while the cluster has no leader.
+pub(super) fn add_unlisted(
+    fleet: &mut Fleet,
+    options: &MachineOptions,
+    output: &mut dyn Console,
+) -> anyhow::Result<()> {
+    // A listed machine that has failed would be tried again under its address.
+    let is_possible = fleet.has_scheduler() && !options.no_scheduler && fleet.failed == fleet.down;
+    let has_leader = |machine: &Machine| {
+        machine
+            .cluster_status()
+            .is_ok_and(|status| status["leader"].as_str().is_some_and(|leader| !leader.is_empty()))
+    };
+    if !is_possible || !fleet.machines.iter().take(2).any(has_leader) {
+        return Ok(());
+    }
+    // The command itself reports a missing permission.
+    let Ok(overview) = fleet.cluster().overview() else { return Ok(()) };
+    let is_connected = |id: &str| fleet.machines.iter().any(|machine| machine.survey.machine_id == id);
+    let missing = overview
+        .machines
+        .iter()
+        .filter(|(node, view)| is_online(&overview, node) && !is_connected(&view.machine_id));
+    let missing: Vec<String> = missing.map(|(node, _)| node.clone()).collect();
+    connect_nodes(fleet, options, &overview, &Vec::from_iter(missing.iter().map(String::as_str)), output)
+}
+
 /// Adds the machines that have one of `units`, or whose name, address or ID is in `hosts`.
 pub(super) fn connect(
     fleet: &mut Fleet,
@@ -150,9 +179,7 @@ pub(super) fn connect(
             missing.push(node.as_str());
         }
     }
-    let more = unlisted::reach(&missing, fleet.machines.first(), overview, options, output)?;
-    fleet.machines.extend(more.machines);
-    fleet.failed.extend(more.failed);
+    connect_nodes(fleet, options, overview, &missing, output)?;
     // The node name and the cluster address may differ from the names that SSH shows.
     for (node, view) in &overview.machines {
         if let Some(host) = hosts.iter().find(|host| *host == node || **host == view.address)
@@ -162,6 +189,23 @@ pub(super) fn connect(
             machine.target.name.clone_from(host);
         }
     }
+    Ok(())
+}
+
+fn connect_nodes(
+    fleet: &mut Fleet,
+    options: &MachineOptions,
+    overview: &Overview,
+    nodes: &[&str],
+    output: &mut dyn Console,
+) -> anyhow::Result<()> {
+    let more = unlisted::reach(nodes, fleet.machines.first(), overview, options, output)?;
+    let (direct, indirect): (Vec<_>, Vec<_>) =
+        more.machines.iter().partition(|machine| machine.connection.address.is_some());
+    fleet.indirect.extend(indirect.iter().map(|machine| machine.survey.machine_id.clone()));
+    remembered::learn(options, &direct);
+    fleet.machines.extend(more.machines);
+    fleet.failed.extend(more.failed);
     Ok(())
 }
 

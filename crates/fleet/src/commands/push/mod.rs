@@ -45,9 +45,10 @@ impl LocalImage {
 
 /// Pushes local images. Without `names`, it copies all pushed images between the machines.
 pub fn run(machines: &MachineOptions, names: &[String], output: &mut dyn Console) -> anyhow::Result<u8> {
-    let targets = machines.targets()?;
+    // A missing list of machines is reported before the images are inspected.
+    machines.targets()?;
     let images = LocalImage::find_all(names)?;
-    let mut fleet = Fleet::reach_these(&targets, machines, output)?;
+    let mut fleet = Fleet::reach(machines, output)?;
     if fleet.machines.is_empty() {
         return Ok(EXIT_FAILED);
     }

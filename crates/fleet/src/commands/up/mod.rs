@@ -47,8 +47,8 @@ use super::binaries::{Binaries, Binary};
 use super::connected::Fleet;
 use super::formed::until_formed;
 use super::machines::MachineOptions;
-use super::remembered;
 use super::scheduled::setup;
+use super::{locate, remembered};
 use crate::Machine;
 use crate::model::addresses::{AddressChoice, InvalidChoice};
 use crate::model::formation::{
@@ -285,6 +285,7 @@ fn reach(machines: &MachineOptions, options: &Options, output: &mut dyn Console)
                     ),
                 ));
             }
+            locate::add_unlisted(&mut members, machines, output)?;
             members.machines.append(&mut fleet.machines);
             fleet = members;
         }

@@ -3,10 +3,13 @@
 use std::sync::Arc;
 
 use corediscover_catalog::schedule::ScheduleCommand;
+use corediscover_catalog::schedule::application::SECTION;
 use corediscover_catalog::schedule::attachments::Attachments;
 use corediscover_catalog::schedule::change::{Change, Submission};
 use corediscover_catalog::schedule::detail::NO_IMAGE;
-use corediscover_catalog::schedule::inventory::{ATTACHMENTS, FailedPull, IMAGES, PushedImage};
+use corediscover_catalog::schedule::inventory::{
+    APPLICATIONS, ATTACHMENTS, FailedPull, IMAGES, PushedImage, WITHOUT_RESOLVER,
+};
 use corediscover_catalog::schedule::messages::{Health, Report, UnitState};
 use corediscover_catalog::schedule::pins::Marker;
 use corediscover_catalog::schedule::rows::{Drain, Phase, Role, SignedUnit};
@@ -184,6 +187,25 @@ fn attachments_need_an_executor_that_installs_them() {
     assert!(cluster.exclusions("web").contains("too old for attached files"));
     cluster.amend_report("b", |report| report.inventory.abilities = [ATTACHMENTS.into()].into());
     assert_eq!(cluster.nodes("web"), "b");
+}
+
+#[test]
+fn replica_with_names_avoids_a_machine_without_a_resolver_but_is_not_evicted() {
+    let mut cluster = Cluster::with_memory(&[1, 1]);
+    let report = |cluster: &mut Cluster, node, abilities: &[&str]| {
+        let abilities = abilities.iter().map(|ability| (*ability).to_owned()).collect();
+        cluster.amend_report(node, |report| report.inventory.abilities = abilities);
+    };
+    report(&mut cluster, "a", &[APPLICATIONS, WITHOUT_RESOLVER]);
+    report(&mut cluster, "b", &[APPLICATIONS, WITHOUT_RESOLVER]);
+    let name = "app.shop.web@1";
+    cluster.start(name, &format!("[{SECTION}]\nName=shop web"));
+    assert!(cluster.exclusions(name).contains("a: its containers cannot resolve names"));
+    report(&mut cluster, "b", &[APPLICATIONS]);
+    assert_eq!(cluster.nodes(name), "b");
+    report(&mut cluster, "b", &[APPLICATIONS, WITHOUT_RESOLVER]);
+    report(&mut cluster, "a", &[APPLICATIONS]);
+    assert_eq!(cluster.nodes(name), "b");
 }
 
 #[test]
