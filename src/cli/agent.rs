@@ -49,7 +49,7 @@ pub(crate) struct Args {
     /// Configuration file; may be repeated.
     #[arg(long)]
     config_file: Vec<PathBuf>,
-    /// Format of the files given with -config-file, regardless of their extension.
+    /// Format of the files given with --config-file, regardless of their extension.
     #[arg(long, value_name = "hcl|json", value_enum, hide_possible_values = true)]
     config_format: Option<ConfigFormat>,
     /// Inline HCL configuration, which overrides the files; may be repeated.
@@ -76,7 +76,7 @@ pub(crate) struct Args {
     /// Additional DNS domain to serve.
     #[arg(long)]
     alt_domain: Option<String>,
-    /// Cluster key from `keygen`. Other users of this machine can see command lines, so prefer -encrypt-file.
+    /// Cluster key from `keygen`. Other users of this machine can see command lines, so prefer --encrypt-file.
     #[arg(long, value_name = "KEY")]
     encrypt: Option<GivenKey>,
     /// File that contains the cluster key.
@@ -100,7 +100,7 @@ pub(crate) struct Args {
     /// Address of another agent to join, retried until it responds; may be repeated.
     #[arg(long)]
     join: Vec<String>,
-    /// Same as -join.
+    /// Same as --join.
     #[arg(long)]
     retry_join: Vec<String>,
     /// Interval between join attempts.
@@ -177,7 +177,7 @@ pub(crate) struct Args {
     /// How long a server must have been dead before it is replaced.
     #[arg(long)]
     replace_after: Option<String>,
-    /// Serve the web UI on all HTTP API addresses. By default it is served to this machine only; `-ui=false`
+    /// Serve the web UI on all HTTP API addresses. By default it is served to this machine only; `--ui=false`
     /// disables it.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     ui: Option<bool>,
@@ -203,15 +203,15 @@ impl Args {
         for pair in self.node_meta {
             let (key, value) = pair
                 .split_once(':')
-                .ok_or_else(|| anyhow::anyhow!("-node-meta {pair}: expected key:value"))?;
+                .ok_or_else(|| anyhow::anyhow!("--node-meta {pair}: expected key:value"))?;
             node_meta.insert(key.to_owned(), value.to_owned());
         }
         let span = |flag: &str, text: Option<String>| {
             let parse = |text: String| duration::parse_positive(&text);
             text.map(parse).transpose().map_err(|error| anyhow::anyhow!("{flag}: {error}"))
         };
-        let retry_interval = span("-retry-interval", self.retry_interval)?;
-        let replace_after = span("-replace-after", self.replace_after)?;
+        let retry_interval = span("--retry-interval", self.retry_interval)?;
+        let replace_after = span("--replace-after", self.replace_after)?;
         let warnings = self.consuls.warning()?.into_iter().collect();
         Ok(Fragment {
             acl: AclFragment { secure: self.secure, ..AclFragment::default() },
@@ -223,15 +223,15 @@ impl Args {
             },
             http: HttpFragment {
                 allow_write_http_from: self.allow_write_http_from,
-                default_query_time: span("-default-query-time", self.default_query_time)?,
-                max_query_time: span("-max-query-time", self.max_query_time)?,
+                default_query_time: span("--default-query-time", self.default_query_time)?,
+                max_query_time: span("--max-query-time", self.max_query_time)?,
                 ..HttpFragment::default()
             },
             log: LogFragment {
                 json: self.log_json,
                 file: self.log_file,
                 rotate_bytes: self.log_rotate_bytes,
-                rotate_duration: span("-log-rotate-duration", self.log_rotate_duration)?,
+                rotate_duration: span("--log-rotate-duration", self.log_rotate_duration)?,
                 rotate_max_files: self.log_rotate_max_files,
                 enable_syslog: self.syslog,
                 syslog_facility: None,
@@ -290,7 +290,7 @@ impl Args {
             let dialect = self.config_format.map(Dialect::from);
             let mut hcl = Fragment::default();
             for text in &self.hcl {
-                hcl = hcl.merge(parse_file("-hcl", Dialect::Hcl, text)?);
+                hcl = hcl.merge(parse_file("--hcl", Dialect::Hcl, text)?);
             }
             let merged = match ConsulImage::detect()? {
                 Some(image) => {
@@ -309,7 +309,7 @@ impl Args {
     }
 }
 
-/// The value of `-config-format`.
+/// The value of `--config-format`.
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum ConfigFormat {
     Hcl,

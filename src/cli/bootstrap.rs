@@ -140,8 +140,8 @@ pub(crate) struct Args {
     /// Directory in which the machine's state is stored.
     #[arg(long, value_name = "DIR")]
     pub(super) data_dir: PathBuf,
-    /// Flags for the agent, after `--`. They include the flags for federation: -retry-join-wan, -join-wan,
-    /// -retry-interval-wan, -advertise-wan, -serf-wan-bind and -serf-wan-port. See `corediscover help agent`.
+    /// Flags for the agent, after `--`. They include the flags for federation: --retry-join-wan, --join-wan,
+    /// --retry-interval-wan, --advertise-wan, --serf-wan-bind and --serf-wan-port. See `corediscover help agent`.
     #[arg(last = true, value_name = "AGENT FLAGS")]
     pub(super) agent_flags: Vec<String>,
 }

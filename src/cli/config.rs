@@ -61,7 +61,7 @@ enum ConfigCommand {
         entry: Entry,
         #[command(flatten)]
         condition: Condition,
-        /// File that contains the entry, instead of -kind and -name; `-` reads standard input.
+        /// File that contains the entry, instead of --kind and --name; `-` reads standard input.
         #[arg(long, value_name = "FILE", conflicts_with_all = ["kind", "name"])]
         filename: Option<String>,
     },
@@ -106,10 +106,10 @@ impl Entry {
 /// Check-and-set flags.
 #[derive(clap::Args)]
 struct Condition {
-    /// Check-and-set: apply the change only if the entry's modify index equals -modify-index.
+    /// Check-and-set: apply the change only if the entry's modify index equals --modify-index.
     #[arg(long)]
     cas: bool,
-    /// Modify index for -cas; 0 means that the entry must not exist.
+    /// Modify index for --cas; 0 means that the entry must not exist.
     #[arg(long, value_name = "INDEX", default_value_t = 0, hide_default_value = true)]
     modify_index: u64,
 }

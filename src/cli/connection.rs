@@ -21,11 +21,10 @@ pub(super) const USUAL_ADDRESS: &str = "127.0.0.1:8500";
 
 /// Hint for permission errors.
 pub(super) const TOKEN_ADVICE: &str =
-    "pass a token that has the required permissions with -token-file or CONSUL_HTTP_TOKEN_FILE";
+    "pass a token that has the required permissions with --token-file or CONSUL_HTTP_TOKEN_FILE";
 
 /// Hint for a request without a token on a secured machine.
-const SUDO_ADVICE: &str =
-    "ACLs are enabled: run the command with sudo, or pass a token with -token-file or CONSUL_HTTP_TOKEN_FILE";
+const SUDO_ADVICE: &str = "ACLs are enabled: run the command with sudo, or pass a token with --token-file or CONSUL_HTTP_TOKEN_FILE";
 
 /// The permissions that are needed to see the instances of a service.
 pub(super) const READ_INSTANCES: &str = "`service:read` and `node:read`";
@@ -101,7 +100,7 @@ pub(crate) struct ConnectionArgs<Cluster: ClusterFlags = RemoteArgs> {
     #[arg(long, env = "CONSUL_HTTP_TOKEN_FILE", value_parser = path_or_nothing())]
     token_file: Option<PathBuf>,
     /// ACL token. Other users of this machine can see command lines, so prefer `CONSUL_HTTP_TOKEN` or
-    /// -token-file.
+    /// --token-file.
     #[arg(long, env = "CONSUL_HTTP_TOKEN", hide_env_values = true)]
     token: Option<String>,
     /// Datacenter to query.
@@ -228,7 +227,7 @@ impl<Cluster: ClusterFlags> ConnectionArgs<Cluster> {
         {
             return Err(fault(
                 "this command works only in the agent's own datacenter",
-                format!("omit -datacenter, or run the command on a machine of {name}"),
+                format!("omit --datacenter, or run the command on a machine of {name}"),
             ));
         }
         self.client()
@@ -259,7 +258,7 @@ impl<Cluster: ClusterFlags> ConnectionArgs<Cluster> {
         let client = if let Some(tunnel) = self.tunnel()? {
             tunnel.client(token)?
         } else {
-            let address: Address = self.http_addr.parse().hint("for example `-http-addr 127.0.0.1:8500`")?;
+            let address: Address = self.http_addr.parse().hint("for example `--http-addr 127.0.0.1:8500`")?;
             self.tls.client(address, token)?
         };
         Ok(client.with_datacenter(self.datacenter.as_deref()))
@@ -304,7 +303,7 @@ pub(super) fn note_filtering(client: &Client, needed: &str, output: &mut Output)
         let sudo = if token::needs_sudo() { ", or use sudo" } else { "" };
         output.note(&format!(
             "{HINT_PREFIX}this result may be incomplete because of ACLs: pass a token that has {needed} with \
-             -token-file or CONSUL_HTTP_TOKEN_FILE{sudo}"
+             --token-file or CONSUL_HTTP_TOKEN_FILE{sudo}"
         ));
     }
 }
@@ -319,12 +318,12 @@ fn advice_for(code: u16, body: &str) -> Option<&'static str> {
             Some("`corediscover operator federation` shows the cause")
         }
         403 if body.contains("token is local to") => Some(
-            "pass a token that the other datacenter accepts with -token-file, such as a global token of the primary",
+            "pass a token that the other datacenter accepts with --token-file, such as a global token of the primary",
         ),
         403 if body.contains("lacks permission") => Some(TOKEN_ADVICE),
         403 if body.contains("ACL not found") => Some(
             "the token was deleted, has expired, or is not a SecretID of this cluster; pass another token with \
-             -token-file or CONSUL_HTTP_TOKEN_FILE",
+             --token-file or CONSUL_HTTP_TOKEN_FILE",
         ),
         _ => None,
     }
@@ -360,8 +359,8 @@ pub(super) fn explain_error(error: ClientError, what: &str) -> anyhow::Error {
     if about_tls {
         return advise(
             error,
-            "pass the CA that signed the agent's certificate with -ca-file or CONSUL_CACERT. If the agent \
-                 requires client certificates, add -client-cert and -client-key (in `fleet`, --cert-file and \
+            "pass the CA that signed the agent's certificate with --ca-file or CONSUL_CACERT. If the agent \
+                 requires client certificates, add --client-cert and --client-key (in `fleet`, --cert-file and \
                  --key-file). To skip verification, set CONSUL_HTTP_SSL_VERIFY=false",
         );
     }
@@ -369,8 +368,8 @@ pub(super) fn explain_error(error: ClientError, what: &str) -> anyhow::Error {
         return advise(error, "`corediscover fleet doctor` checks the machines");
     }
     if unreachable {
-        let advice = "start this machine's agent (`systemctl start corediscover-agent`, or `corediscover agent -dev` \
-                for a trial), or set the address of another agent with -http-addr or CONSUL_HTTP_ADDR";
+        let advice = "start this machine's agent (`systemctl start corediscover-agent`, or `corediscover agent --dev` \
+                for a trial), or set the address of another agent with --http-addr or CONSUL_HTTP_ADDR";
         let has_flags = OFFERS_CLUSTER.load(Ordering::Relaxed);
         return advise(
             error,

@@ -56,7 +56,7 @@ pub(crate) struct Args {
     /// Path of the archive, without `.tar.gz` [default: `consul-debug-` and a timestamp].
     #[arg(long, value_name = "PATH")]
     output: Option<PathBuf>,
-    /// Pack the files into an archive; `-archive=false` leaves them in a directory.
+    /// Pack the files into an archive; `--archive=false` leaves them in a directory.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     archive: Option<bool>,
 }
@@ -85,7 +85,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         let mut signals = ForwardedSignals::catch(&[Signal::INT, Signal::TERM])?;
         let own = explain(client.agent_self().await, "Error querying target agent")?;
         let version = own["Config"]["Version"].as_str().unwrap_or_default();
-        create_private_folder(dir).hint("choose another path with -output")?;
+        create_private_folder(dir).hint("choose another path with --output")?;
         output.data(&collection.announced(version, &result))?;
         collection.collect_once(&client, output).await?;
         if collection.takes(METRICS) || collection.takes(LOGS) {
@@ -102,8 +102,8 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
 
 impl CapturePlan {
     fn new(args: &Args) -> anyhow::Result<Self> {
-        let duration = duration::parse_positive(&args.duration).context("-duration")?;
-        let interval = duration::parse_positive(&args.interval).context("-interval")?;
+        let duration = duration::parse_positive(&args.duration).context("--duration")?;
+        let interval = duration::parse_positive(&args.interval).context("--interval")?;
         for (what, time, least) in [
             ("duration", duration, DURATION_MIN),
             ("interval", interval, INTERVAL_MIN),

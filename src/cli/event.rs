@@ -31,7 +31,7 @@ pub(super) struct Filters {
     /// Target only nodes with a service that matches this regular expression.
     #[arg(long, value_name = "REGEX")]
     service: Option<String>,
-    /// With -service, target only nodes where a tag of that service matches this regular expression.
+    /// With --service, target only nodes where a tag of that service matches this regular expression.
     #[arg(long, value_name = "REGEX")]
     tag: Option<String>,
 }

@@ -37,7 +37,7 @@ pub(crate) struct Args {
     /// List the primary keys, and how many members use each.
     #[arg(long)]
     list_primary: bool,
-    /// Print only the primary key, so that it can be saved or piped to `-install -` on another machine.
+    /// Print only the primary key, so that it can be saved or piped to `--install -` on another machine.
     #[arg(long)]
     print: bool,
     /// Remove the key even if an offline server has no other key. You must then give that server the new key
@@ -56,7 +56,7 @@ pub(crate) struct Args {
     local_only: bool,
 }
 
-/// The value of `-plain-text`.
+/// The value of `--plain-text`.
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum PlainText {
     Allow,

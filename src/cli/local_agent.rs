@@ -47,7 +47,7 @@ impl CheckedFlags {
         let settings = line.args.clone().settings(decided.clone())?;
         if settings.server || settings.bootstrap {
             return Err(fault(
-                "-server, -bootstrap and -bootstrap-expect cannot be given to the agent here",
+                "--server, --bootstrap and --bootstrap-expect cannot be given to the agent here",
                 "bootstrap chooses the servers; set their number with --expect",
             ));
         }

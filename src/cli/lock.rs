@@ -35,7 +35,7 @@ pub(crate) struct Args {
     /// Pass standard input to the command.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pass_stdin: Option<bool>,
-    /// Run the command in a shell (`SHELL`); `-shell=false` runs it directly.
+    /// Run the command in a shell (`SHELL`); `--shell=false` runs it directly.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     shell: Option<bool>,
     /// Print progress messages.
@@ -78,7 +78,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         Ok(Some(..0)) => return refuse("Timeout must be positive"),
         // As in Consul, 0 means no timeout.
         Ok(nanoseconds) => nanoseconds.and_then(|time| u64::try_from(time).ok()).filter(|time| *time > 0),
-        Err(error) => return Err(fault(format!("-try: {error}"), "for example `-try 10s`")),
+        Err(error) => return Err(fault(format!("--try: {error}"), "for example `--try 10s`")),
     };
     let name = args.name.clone();
     let name = name.unwrap_or_else(|| format!("Consul lock for '{}' at '{prefix}'", words.join(" ")));

@@ -10,7 +10,7 @@ const NO_MESH: &str = "there is no service mesh";
 const NO_MESH_ADVICE: &str = "services discover each other through DNS, for example web.service.consul; \
     for mutual TLS without sidecars or intentions, register them as Connect-native";
 const NO_PEERING: &str = "there is no cluster peering";
-const NO_PEERING_ADVICE: &str = "`join -wan` federates datacenters";
+const NO_PEERING_ADVICE: &str = "`join --wan` federates datacenters";
 const PAID: &str = "it is a Consul Enterprise feature";
 const PAID_ADVICE: &str = "`--help` lists the available commands";
 
@@ -43,9 +43,9 @@ const COMMANDS: &[(&str, &str, &str)] = &[
 const APP_COMMANDS: &[&str] =
     &["ps", "logs", "stop", "start", "restart", "scale", "run", "cp", "stats", "rollback", "down", "ls"];
 
-const ONE_TEMPLATE_FLAG: &str = "templated policies are attached only with -templated-policy and -var";
-const TEMPLATE_ADVICE: &str = "`acl token update` replaces the existing ones unless you add -merge-policies, and \
-    `acl role update` keeps them unless you add -no-merge";
+const ONE_TEMPLATE_FLAG: &str = "templated policies are attached only with --templated-policy and --var";
+const TEMPLATE_ADVICE: &str = "`acl token update` replaces the existing ones unless you add --merge-policies, and \
+    `acl role update` keeps them unless you add --no-merge";
 const ONLY_JWT: &str = "only auth methods of the type jwt are available";
 const ONLY_JWT_ADVICE: &str = "use the type jwt with OIDCDiscoveryURL or JWKSURL";
 
@@ -68,7 +68,7 @@ const FLAGS: &[(&str, &str, &str, &str)] = &[
         "acl templated-policy preview",
         "file",
         "templated policies are not read from files",
-        "use -name and -var",
+        "use --name and --var",
     ),
     ("tls ca create", "cluster-id", NO_MESH, "remove the flag"),
     ("acl", "kubernetes-", ONLY_JWT, ONLY_JWT_ADVICE),

@@ -36,7 +36,7 @@ struct Datacenter {
 }
 
 impl Datacenter {
-    /// Returns the datacenter's servers, named as `-wan` expects.
+    /// Returns the datacenter's servers, named as `--wan` expects.
     fn servers(self) -> impl Iterator<Item = Row> {
         let Self { datacenter, coordinates } = self;
         coordinates.into_iter().map(move |row| Row { node: format!("{}.{datacenter}", row.node), ..row })
@@ -64,7 +64,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             let own = explain(client.agent_self().await, "Unable to look up agent info")?;
             if args.wan && own["Config"]["Server"] == false {
                 anyhow::bail!(
-                    "this agent is a client and has no WAN coordinate; name two servers from `members -wan`"
+                    "this agent is a client and has no WAN coordinate; name two servers from `members --wan`"
                 );
             }
             let config = &own["Config"];

@@ -170,7 +170,7 @@ fn check_addresses(service: &Value) -> anyhow::Result<()> {
                 "Invalid service address for {}: {address:?} is neither an IP address nor a host name",
                 service["Name"]
             ),
-            "correct the address; a service's port belongs in -port, or in `port` in a file",
+            "correct the address; a service's port belongs in --port, or in `port` in a file",
         )),
         None => Ok(()),
     }

@@ -182,7 +182,7 @@ impl SpecArgs {
                 let error = fault(
                     "all federated datacenters need the same cluster key",
                     "pass it with --key-file FILE, or name its path on the machines with --encrypt-file. `sudo \
-                     corediscover keyring -print` prints the key of a running cluster, and `corediscover keygen` a new one",
+                     corediscover keyring --print` prints the key of a running cluster, and `corediscover keygen` a new one",
                 );
                 return Err(error.context(Usage("--retry-join-wan needs a key")));
             }

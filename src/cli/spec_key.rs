@@ -16,7 +16,7 @@ use super::Output;
 /// The name of the default key file.
 const DEFAULT_NAME: &str = "corediscover.key";
 const ADVICE: &str = "pass a file with the key to --key-file: `corediscover keygen` prints a key for a new cluster, and \
-                      `sudo corediscover keyring -print` prints that of a running cluster";
+                      `sudo corediscover keyring --print` prints that of a running cluster";
 
 /// The file with the key.
 pub(super) enum KeySource {

@@ -61,7 +61,7 @@ struct CaArgs {
     /// Restrict the CA to names in the domain and localhost. This cannot be changed later.
     #[arg(long)]
     name_constraint: bool,
-    /// With -name-constraint, an additional permitted domain, such as that of the web UI; may be repeated.
+    /// With --name-constraint, an additional permitted domain, such as that of the web UI; may be repeated.
     #[arg(long, value_name = "DOMAIN", requires = "name_constraint")]
     additional_name_constraint: Vec<String>,
 }
@@ -92,7 +92,7 @@ struct CertArgs {
     /// The cluster's domain.
     #[arg(long, default_value = "consul")]
     domain: String,
-    /// With -server, a node name for which the certificate is also valid.
+    /// With --server, a node name for which the certificate is also valid.
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
     /// DNS name to include in addition to localhost; may be repeated.

@@ -80,7 +80,7 @@ impl TlsArgs {
             (None, None) => None,
             _ => {
                 return Err(fault(
-                    "-client-cert and -client-key must be given together",
+                    "--client-cert and --client-key must be given together",
                     "pass both flags, or set CONSUL_CLIENT_CERT and CONSUL_CLIENT_KEY",
                 ));
             }

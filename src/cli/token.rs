@@ -28,7 +28,7 @@ pub(super) fn read(file: Option<&Path>, text: Option<&str>) -> anyhow::Result<Se
     Ok(if secret.is_empty() { text.unwrap_or_default().into() } else { secret })
 }
 
-/// Whether `text` comes from `-token` and `file` from the environment, in which case the flag takes precedence. As in
+/// Whether `text` comes from `--token` and `file` from the environment, in which case the flag takes precedence. As in
 /// Consul, a value counts as a flag if it differs from its variable.
 pub(super) fn flag_overrides(file: &Path, text: Option<&str>) -> bool {
     let variable = std::env::var("CONSUL_HTTP_TOKEN").unwrap_or_default();

@@ -25,7 +25,7 @@ pub(crate) struct Args {
     /// Same as a positional path; for compatibility with `configtest` in early Consul releases.
     #[arg(long, hide = true)]
     config_file: Vec<PathBuf>,
-    /// Same as -config-file.
+    /// Same as --config-file.
     #[arg(long, hide = true)]
     config_dir: Vec<PathBuf>,
     /// Configuration files or directories.

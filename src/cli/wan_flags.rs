@@ -16,13 +16,13 @@ pub(super) struct WanFlags {
     /// Address of a server in another datacenter to join, retried until it responds; may be repeated.
     #[arg(long, value_name = "ADDRESS")]
     retry_join_wan: Vec<String>,
-    /// Same as -retry-join-wan.
+    /// Same as --retry-join-wan.
     #[arg(long, value_name = "ADDRESS")]
     join_wan: Vec<String>,
     /// Interval between attempts to join other datacenters.
     #[arg(long, value_name = "DURATION", overrides_with = "retry_interval_wan")]
     retry_interval_wan: Option<String>,
-    /// Address to advertise to other datacenters, in any form that -advertise accepts.
+    /// Address to advertise to other datacenters, in any form that --advertise accepts.
     #[arg(long, value_name = "ADDRESS", overrides_with = "advertise_wan")]
     advertise_wan: Option<String>,
     /// Address on which a server listens for other datacenters.
@@ -99,15 +99,15 @@ impl WanFlags {
     /// Returns each flag that has a value, with the equivalent configuration.
     fn keys(&self) -> Vec<(&'static str, Value)> {
         let all = [
-            ("-retry-join-wan", "retry_join_wan", json!(self.retry_join_wan)),
-            ("-join-wan", "start_join_wan", json!(self.join_wan)),
-            ("-retry-interval-wan", "retry_interval_wan", json!(self.retry_interval_wan)),
-            ("-advertise-wan", "advertise_addr_wan", json!(self.advertise_wan)),
-            ("-serf-wan-bind", "serf_wan", json!(self.serf_wan_bind)),
-            ("-serf-wan-port", "ports", json!(self.serf_wan_port.map(|port| json!({"serf_wan": port})))),
-            ("-serf-wan-allowed-cidrs", "serf_wan_allowed_cidrs", json!(self.serf_wan_allowed_cidrs)),
-            ("-translate-wan-addrs", "translate_wan_addrs", json!(self.translate_wan_addrs)),
-            ("-primary-datacenter", "primary_datacenter", json!(self.primary_datacenter)),
+            ("--retry-join-wan", "retry_join_wan", json!(self.retry_join_wan)),
+            ("--join-wan", "start_join_wan", json!(self.join_wan)),
+            ("--retry-interval-wan", "retry_interval_wan", json!(self.retry_interval_wan)),
+            ("--advertise-wan", "advertise_addr_wan", json!(self.advertise_wan)),
+            ("--serf-wan-bind", "serf_wan", json!(self.serf_wan_bind)),
+            ("--serf-wan-port", "ports", json!(self.serf_wan_port.map(|port| json!({"serf_wan": port})))),
+            ("--serf-wan-allowed-cidrs", "serf_wan_allowed_cidrs", json!(self.serf_wan_allowed_cidrs)),
+            ("--translate-wan-addrs", "translate_wan_addrs", json!(self.translate_wan_addrs)),
+            ("--primary-datacenter", "primary_datacenter", json!(self.primary_datacenter)),
         ];
         let unset = [Value::Null, json!(""), json!([])];
         let given = all.into_iter().filter(|(_, _, value)| !unset.contains(value));

@@ -52,7 +52,7 @@ pub(crate) struct Args {
     /// Filter expression, for the catalog and health types.
     #[arg(long, value_name = "EXPRESSION", default_value = "", hide_default_value = true)]
     filter: String,
-    /// Run the command in a shell (`SHELL`); `-shell=false` runs it directly.
+    /// Run the command in a shell (`SHELL`); `--shell=false` runs it directly.
     #[arg(
         long,
         value_name = "BOOL",
@@ -92,7 +92,7 @@ impl Args {
     }
 }
 
-/// Builds the command from the trailing arguments: a shell script, or with `-shell=false` a program and its
+/// Builds the command from the trailing arguments: a shell script, or with `--shell=false` a program and its
 /// arguments.
 pub(super) fn line(words: &[String], shell: Option<bool>) -> Line {
     if shell == Some(false) {

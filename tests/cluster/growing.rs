@@ -41,7 +41,7 @@ pub(crate) fn recovers_from_losing_the_only_server(site: &Site<'_>, server: &Mac
         String::from_utf8_lossy(&status).contains("how to recover if a server is lost for good").then_some(())
     });
     let looked = String::from_utf8(client.try_run(&["sh", "-c", recover]).stderr).unwrap();
-    let exact = commands(&looked).into_iter().find(|command| command.contains(" recover -cluster "));
+    let exact = commands(&looked).into_iter().find(|command| command.contains(" recover --cluster "));
     client.until(&["sh", "-c", exact.unwrap_or_else(|| panic!("{looked}"))], |_| true);
     client.run(&["sh", "-ec", &import.replace("FILE", BACKUP)]);
     assert_eq!(client.run(&[INSTALLED, "kv", "get", "app/port"]), "6379");

@@ -51,7 +51,7 @@ fn client_agent_names_the_deciding_rule_only_to_callers_with_acl_read() {
     for (token, line, wanted_code, wanted) in [
         (MANAGEMENT, "-id 33333333 node:write n1", 0, r#"From node identity "n1"."#),
         (MANAGEMENT, "-id 33333333 key:write-prefix app/", 1, "needs write access to every key"),
-        (MANAGEMENT, "-id anonymous key:read 'a&b c'", 1, "the default policy is deny"),
+        (MANAGEMENT, "--id anonymous key:read 'a&b c'", 1, "the default policy is deny"),
         (MANAGEMENT, "-format json acl:write", 0, r#""Name": "global-management""#),
         (MANAGEMENT, by_secret.as_str(), 1, "No token has this accessor ID"),
         (MANAGEMENT, "key", 2, "RESOURCE:ACCESS"),
@@ -81,10 +81,10 @@ fn audit_mode_warns_about_a_permission_that_the_mode_on_will_deny() {
     let (code, _, errors) = server.types("corediscover operator security audit");
     assert_eq!(code, 0, "{errors}");
     // Wait for the leader to create the anonymous token.
-    crate::token_passing::sudo(&server, "corediscover acl token read -id anonymous");
+    crate::token_passing::sudo(&server, "corediscover acl token read --id anonymous");
     let root = server.data().join("tokens/root");
     for (line, warns) in
-        [("-id anonymous key:read a", true), ("-id anonymous node:read a", false), ("key:read a", false)]
+        [("--id anonymous key:read a", true), ("--id anonymous node:read a", false), ("key:read a", false)]
     {
         let (code, text, errors) =
             server.types(&format!("corediscover acl explain -token-file {} {line}", root.display()));

@@ -125,8 +125,8 @@ fn flags_work_or_are_refused_by_name_and_are_documented() {
     // The remaining flags differ from Consul's, so the page must mention them.
     for (command, flag, rest, part) in [
         ("acl auth-method update -name ci", "-token-name-format", "x", "has no effect"),
-        ("acl token create -service-identity db", "-name", "ci", "-name has no effect"),
-        (update, "-name", "ci", "-name has no effect"),
+        ("acl token create -service-identity db", "-name", "ci", "--name has no effect"),
+        (update, "-name", "ci", "--name has no effect"),
         ("acl templated-policy preview -name builtin/dns", "-http-addr", "unix:///unused", "node_prefix"),
         ("snapshot save", "-append-filename", "status,node,dc a.snap; ls", "a-dc1-s1-leader.snap"),
     ] {
@@ -203,7 +203,7 @@ fn mistakes_with_acls_are_named_and_a_complete_list_gets_no_hint() {
         ("acl token create -service-identity Web", "Only lowercase"),
         ("acl token create -node-identity Web:dc1", "Only lowercase"),
         (format!("services register -token={SECRET} -name MyApp").as_str(), r#"permission for "myapp""#),
-        ("acl policy create -name hide -rules rules.hcl", "-rules @FILE"),
+        ("acl policy create -name hide -rules rules.hcl", "--rules @FILE"),
         ("kv put -token= -token-file=empty a b", "the token file empty is empty"),
         (format!("kv put -token={ACCESSOR} a b").as_str(), "is not a SecretID"),
     ] {

@@ -194,7 +194,7 @@ fn running_cluster_enables_encryption_per_machine_and_can_allow_plaintext_again(
     assert!(client.put("/v1/kv/a", "1"), "the cluster still accepts writes");
     run_line(&client, &begin);
     until_listed(&server, &["[2/2]"]);
-    run_line(&server, "corediscover keyring -plain-text refuse");
+    run_line(&server, "corediscover keyring --plain-text refuse");
     let late = Machine::agent("m3", &join).started();
     eventually(TIMEOUT, "m3 logs that it lacks the key", || late.log().contains(KEY_NEEDED).then_some(()));
     run_line(&client, &allow);

@@ -20,7 +20,7 @@ fn after_quorum_loss_one_server_forms_a_successor_that_others_join() {
     let (survivor, client) = (&machines[0], &machines[1]);
     let (code, _, advice) = survivor.command(&["operator", "recover"]);
     assert_eq!(code, 2);
-    assert!(advice.contains(&format!("operator recover -cluster {old}")), "{advice}");
+    assert!(advice.contains(&format!("operator recover --cluster {old}")), "{advice}");
     let (code, _, error) = client.command(&["operator", "recover", "-cluster", &old]);
     assert_eq!(code, 1);
     assert!(error.contains("recover the cluster on a server"), "{error}");

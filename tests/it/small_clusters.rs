@@ -64,7 +64,7 @@ fn client_recovers_from_losing_the_only_server_and_imports_a_backup() {
     // Recovery is rejected while the server is reachable.
     let [_, look, recover, import] = lines("One or two machines");
     let refusal = client.types(&look).2;
-    let (_, cluster) = refusal.split_once("operator recover -cluster ").unwrap();
+    let (_, cluster) = refusal.split_once("operator recover --cluster ").unwrap();
     let cluster = &cluster[..36];
     assert!(refusal.contains("no KV entries") && refusal.contains("-force"), "{refusal}");
     assert!(refusal.contains("snapshot restore FILE"), "{refusal}");

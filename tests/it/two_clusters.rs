@@ -144,7 +144,7 @@ fn machine_with_another_key_moves_by_following_the_hints() {
     let cause = "whose key this machine does not have; this agent's cluster is ";
     assert!(text.contains(cause), "{text}");
     assert!(text.contains(" (1 member, 0 keys, ") && text.contains(&format!(": ssh {join} ")), "{text}");
-    for words in [" keyring -print | ", " keyring -install - && ", &format!(" join {join}:8301")] {
+    for words in [" keyring --print | ", " keyring --install - && ", &format!(" join {join}:8301")] {
         assert!(text.contains(words), "{words}: {text}");
     }
     assert_eq!(there.command(&["keyring", "-print"]), (0, format!("{KEY}\n"), String::new()));
@@ -181,7 +181,7 @@ fn a_machine_with_a_key_can_move_to_a_cluster_without_one() {
     let output = run(&lone, &["join", &join]);
     let text = printed(&output.stderr);
     assert!(text.contains("which has no key; this agent's cluster is "), "{text}");
-    assert!(text.contains(" keyring -plain-text allow && "), "{text}");
+    assert!(text.contains(" keyring --plain-text allow && "), "{text}");
     let (code, _, error) = lone.command(&["keyring", "-plain-text", "allow"]);
     assert_eq!(code, 0, "{error}");
     assert!(refused(&lone, &there).contains(" --encrypt none"));

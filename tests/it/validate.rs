@@ -18,7 +18,7 @@ fn tls(certificate: &str, key: &str) -> String {
 fn reports_what_would_stop_the_agent_and_writes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let run = |line: &str| decode_output(&shell(dir.path(), line).output().unwrap());
-    for arguments in ["ca create", "cert create -server", "cert create -client"] {
+    for arguments in ["ca create", "cert create --server", "cert create -client"] {
         assert_eq!(run(&format!("corediscover tls {arguments}")).0, 0);
     }
     assert_eq!(run("mkdir data").0, 0);

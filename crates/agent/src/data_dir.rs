@@ -22,7 +22,7 @@ pub(crate) const LOCK_FILE: &str = "agent.lock";
 /// Locks the data directory until the returned file is dropped: two agents would overwrite each other's state.
 pub(crate) fn lock(settings: &Settings) -> anyhow::Result<Option<Box<dyn FileLock>>> {
     let Some(dir) = &settings.data_dir else { return Ok(None) };
-    let advice = "set -data-dir to a directory that this user can write to";
+    let advice = "set --data-dir to a directory that this user can write to";
     refuse_consul_server(dir)?;
     create_private_folder(dir).hint(advice)?;
     lock_dir(&HostDisk, dir, &dir.join(LOCK_FILE)).map(Some)
@@ -34,7 +34,7 @@ pub(crate) fn incarnation(settings: &Settings, site: &Site) -> anyhow::Result<In
     let fresh = || Incarnation::from_random(site.platform.random_bits());
     let Some(dir) = &settings.data_dir else { return Ok(fresh()) };
     create_private_folder_on(&*site.disk, dir)
-        .hint("set -data-dir to a directory that this user can write to")?;
+        .hint("set --data-dir to a directory that this user can write to")?;
     read_or_make(&*site.disk, &dir.join(INCARNATION_FILE), fresh)
 }
 
@@ -58,6 +58,6 @@ fn read_or_make(
     }
     let incarnation = fresh();
     write_atomic_on(disk, path, format!("{incarnation}\n").as_bytes(), MODE_PRIVATE)
-        .hint("set -data-dir to a directory that this user can write to")?;
+        .hint("set --data-dir to a directory that this user can write to")?;
     Ok(incarnation)
 }

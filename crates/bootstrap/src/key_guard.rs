@@ -58,9 +58,9 @@ impl KeyGuard {
                 "can be read without credentials, so it must not hold one"
             };
             return Err(fault(
-                format!("-secure needs a cluster key, and {} {reason}", store.describe()),
-                "give all machines the same key with -encrypt-file: `corediscover keygen` prints one for a new \
-                 cluster, and `sudo corediscover keyring -print` prints that of a running cluster",
+                format!("--secure needs a cluster key, and {} {reason}", store.describe()),
+                "give all machines the same key with --encrypt-file: `corediscover keygen` prints one for a new \
+                 cluster, and `sudo corediscover keyring --print` prints that of a running cluster",
             ));
         }
         if !is_private && self.has_seen_key.swap(false, Ordering::Relaxed) {

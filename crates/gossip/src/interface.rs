@@ -104,7 +104,7 @@ pub enum JoinFailure {
     /// The target requires an encryption key that this agent does not have.
     #[error(
         "the remote agent belongs to a cluster whose key this machine does not have: pass that encryption \
-         key to this agent with -encrypt-file"
+         key to this agent with --encrypt-file"
     )]
     KeyNeeded,
     /// The target does not use encryption, but this agent requires it.

@@ -94,7 +94,7 @@ pub fn advice(other: &OtherCluster, place: &Place) -> String {
         ),
         // Without a data directory, the agent starts as a new machine every time, so no reset is needed.
         (None, None) => format!(
-            "{how}: `{}`, and start the agent again with -join {}",
+            "{how}: `{}`, and start the agent again with --join {}",
             export(other, &place.program),
             other.address
         ),
@@ -109,15 +109,15 @@ pub fn advice_on_keys(locked: &Locked, has_key: bool, place: &Place) -> String {
     let Place { program, data_dir, unit, .. } = place;
     let (address, host) = (locked.address, locked.address.ip());
     let is_ours = locked.own.is_some() && locked.cluster == locked.own;
-    let print = format!("ssh {host} {program} keyring -print");
-    let give = format!("{program} keyring -print | ssh {host} {program} keyring -begin -");
+    let print = format!("ssh {host} {program} keyring --print");
+    let give = format!("{program} keyring --print | ssh {host} {program} keyring --begin -");
     if locked.own_members > 1 && !is_ours {
         return match (&locked.cluster, locked.has_key) {
             (Some(_), _) => KEEP_ONE.to_owned(),
             // Clients do not reveal their cluster id to unauthenticated peers.
             (None, true) => format!(
                 "if this machine belongs to that cluster and missed a key change while offline, install the new key: {print} | \
-                 {program} keyring -install -. Otherwise {KEEP_ONE}"
+                 {program} keyring --install -. Otherwise {KEEP_ONE}"
             ),
             (None, false) => {
                 format!(
@@ -128,7 +128,7 @@ pub fn advice_on_keys(locked: &Locked, has_key: bool, place: &Place) -> String {
     }
     match (locked.has_key, &locked.own) {
         (true, Some(_)) => {
-            let take = if has_key { "-install" } else { "-begin" };
+            let take = if has_key { "--install" } else { "--begin" };
             format!(
                 "to compare the clusters or move this machine, install the other cluster's key here \
                  and join again: {print} | \
@@ -148,7 +148,7 @@ pub fn advice_on_keys(locked: &Locked, has_key: bool, place: &Place) -> String {
                     format!("to join: {fetch}systemctl stop {unit} && {reset}; systemctl start {unit}")
                 }
                 _ if there_is_one => format!(
-                    "fetch the key with `{print} >cluster-key`, and start the agent again with -encrypt-file cluster-key"
+                    "fetch the key with `{print} >cluster-key`, and start the agent again with --encrypt-file cluster-key"
                 ),
                 _ => "start the agent again without a key".to_owned(),
             }
@@ -157,7 +157,7 @@ pub fn advice_on_keys(locked: &Locked, has_key: bool, place: &Place) -> String {
         (false, _) => format!(
             "to compare the clusters or move this machine, allow unencrypted traffic here \
              and join again: {program} \
-             keyring -plain-text allow && {program} join {address}"
+             keyring --plain-text allow && {program} join {address}"
         ),
     }
 }
@@ -240,7 +240,7 @@ mod tests {
         let address = "10.0.0.3:8301".parse().unwrap();
         let locked = Locked { address, has_key: true, cluster: None, own: own.clone(), own_members: 1 };
         let hint = |locked: &Locked, has_key| advice_on_keys(locked, has_key, &place());
-        let print = "ssh 10.0.0.3 /opt/bin/corediscover keyring -print";
+        let print = "ssh 10.0.0.3 /opt/bin/corediscover keyring --print";
         for (has_key, take) in [(true, "-install"), (false, "-begin")] {
             let command = format!(
                 ": {print} | /opt/bin/corediscover keyring {take} - && /opt/bin/corediscover join 10.0.0.3:8301"
@@ -249,7 +249,7 @@ mod tests {
             assert!(hint.ends_with(&command) && !hint.contains("reset"), "{hint}");
         }
         let keyless = hint(&Locked { has_key: false, ..locked.clone() }, true);
-        assert!(keyless.contains("keyring -plain-text allow && "), "{keyless}");
+        assert!(keyless.contains("keyring --plain-text allow && "), "{keyless}");
         let new = hint(&Locked { own: None, ..locked.clone() }, true);
         assert!(new.contains(" --join 10.0.0.3:8301 --encrypt @cluster-key; systemctl start "), "{new}");
         let new = hint(&Locked { own: None, has_key: false, ..locked.clone() }, true);
@@ -263,7 +263,7 @@ mod tests {
         let other = Locked { cluster: Some("b0000000".to_owned()), ..several.clone() };
         assert!(!hint(&other, true).contains("keyring"), "the others would have to take the key too");
         let same = Locked { cluster: own, ..several };
-        assert!(hint(&same, true).contains(" -install - "), "the machine missed a key rotation");
+        assert!(hint(&same, true).contains(" --install - "), "the machine missed a key rotation");
     }
 
     #[test]

@@ -30,7 +30,7 @@ pub fn refuse_consul_server(data_dir: &Path) -> anyhow::Result<()> {
                 "{} is the data directory of a Consul server (it has {name}), which corediscover cannot read; nothing was changed",
                 data_dir.display()
             ),
-            "choose a new directory with -data-dir, and copy node-id, services, checks and acl-tokens.json into it, if they \
+            "choose a new directory with --data-dir, and copy node-id, services, checks and acl-tokens.json into it, if they \
              exist. `corediscover migrate` moves the cluster's data (docs/migrate.md)",
         )),
         _ => Ok(()),

@@ -18,7 +18,7 @@ pub const MODE_PUBLIC: u32 = 0o644;
 
 /// Hint for a file that a newer version has written.
 pub const ADVICE_NEWER: &str =
-    "it was written by a newer version of this program: use that version, or start with an empty -data-dir";
+    "it was written by a newer version of this program: use that version, or start with an empty --data-dir";
 
 /// Replaces the content of `path` atomically and durably.
 ///
@@ -122,11 +122,11 @@ pub fn lock(disk: &dyn Disk, dir: &Path, path: &Path) -> anyhow::Result<Box<dyn 
     let held = disk
         .lock(path)
         .with_context(|| format!("cannot lock {}", path.display()))
-        .hint("set -data-dir to a directory that this user can write to")?;
+        .hint("set --data-dir to a directory that this user can write to")?;
     held.ok_or_else(|| {
         fault(
             format!("the data directory {} is in use by another process", dir.display()),
-            "stop the other agent, or give this one its own directory with -data-dir",
+            "stop the other agent, or give this one its own directory with --data-dir",
         )
     })
 }

@@ -65,9 +65,9 @@ impl Cluster {
                 "--from-ca-file, --from-tls-server-name, --from-client-cert, and that the port serves HTTPS",
             ],
             Side::New => [
-                "-http-addr",
-                "-token-file, or use sudo on a secured machine",
-                "-ca-file, -tls-server-name and -client-cert",
+                "--http-addr",
+                "--token-file, or use sudo on a secured machine",
+                "--ca-file, --tls-server-name and --client-cert",
             ],
         };
         reply.and_then(Reply::accepted).map_err(|mut error| {

@@ -56,7 +56,7 @@ impl Migration {
                         "the agent at {} is Consul, or an earlier release of corediscover",
                         self.ours.client.address()
                     ),
-                    "set -http-addr to an agent of the new cluster",
+                    "set --http-addr to an agent of the new cluster",
                 ));
             }
             reply => self.ours.accepted("query", reply)?,

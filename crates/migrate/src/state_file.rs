@@ -13,7 +13,7 @@ use crate::copy::{Comparison, Migration};
 use crate::model::{Baseline, Kind, Problem, Step};
 
 const FORMAT: Format = Format::new(1);
-const START_OVER: &str = "check --from and -http-addr. To start a new migration, remove the file";
+const START_OVER: &str = "check --from and --http-addr. To start a new migration, remove the file";
 const OTHER_FILE: &str = "choose another file with --state";
 
 #[derive(Default, Serialize, Deserialize)]

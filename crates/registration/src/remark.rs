@@ -87,18 +87,18 @@ impl fmt::Display for Remark {
             Self::NoPorts => f.write_str("no published ports"),
             Self::NotPublished(port) => write!(f, "port {} not published on host", port.number),
             Self::Asked(port) => write!(f, "service on port {}", port.number),
-            Self::NotNamed => f.write_str("-explicit is set, but the container has no SERVICE_NAME"),
+            Self::NotNamed => f.write_str("--explicit is set, but the container has no SERVICE_NAME"),
             Self::NoName(port) => write!(
                 f,
                 "port {port} has no service name: the image was specified by ID and has no tag; set SERVICE_NAME"
             ),
             Self::Unreachable { port, address } if address.is_empty() => {
-                write!(f, "port {port} has no address; set this machine's address with -ip")
+                write!(f, "port {port} has no address; set this machine's address with --ip")
             }
             Self::Unreachable { port, address } => write!(
                 f,
                 "port {port} is at {address}, which no other machine can reach; publish it elsewhere or set \
-                 this machine's address with -ip"
+                 this machine's address with --ip"
             ),
             Self::NoOwnAddress(port) => write!(f, "port {port}: the container has no address of its own"),
             Self::SameId { port, id } => write!(f, "port {port}: another service has the id {id}"),

@@ -36,6 +36,6 @@ impl Violation {
             Self::ContainerId(_) => ("choose another `SERVICE_ID`", "services"),
             Self::Address { .. } => ("publish the port on that address", "services"),
         };
-        format!("{change}, or start the registrator with `-trust {trust}` if you trust all images")
+        format!("{change}, or start the registrator with `--trust {trust}` if you trust all images")
     }
 }

@@ -279,7 +279,7 @@ fn must_serve_containers(version: u32) -> anyhow::Result<()> {
     if version < CONTAINERS_SINCE {
         return Err(fault(
             format!("--docker needs systemd {CONTAINERS_SINCE}, this machine has {version}"),
-            "let the agent serve DNS to containers: `-client \"127.0.0.1 172.17.0.1\" -dns-port 53 -recursor ADDRESS`",
+            "let the agent serve DNS to containers: `--client \"127.0.0.1 172.17.0.1\" --dns-port 53 --recursor ADDRESS`",
         ));
     }
     docker::must_take_servers()

@@ -122,8 +122,8 @@ pub(crate) fn commands(datacenters: &[Datacenter], program: &str) -> String {
          curl -X PUT -d '{{\"Name\": \"db\", \"Port\": 5432}}' http://{there}:8500/v1/agent/service/register\n  \
          dig @{here} -p 8600 db.service.dc2.consul SRV\n  \
          curl 'http://{here}:8500/v1/catalog/service/db?dc=dc2'\n  \
-         {program} catalog datacenters -http-addr {here}:8500\n  \
-         {program} members -wan -http-addr {here}:8500\n\n"
+         {program} catalog datacenters --http-addr {here}:8500\n  \
+         {program} members --wan --http-addr {here}:8500\n\n"
     )
 }
 

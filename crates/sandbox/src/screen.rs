@@ -62,9 +62,9 @@ impl Screen {
              Try, in another terminal:\n\n  \
              curl -X PUT -d '{{\"Name\": \"web\", \"Port\": 80}}' http://{first}:8500/v1/agent/service/register\n  \
              dig @{last} -p 8600 web.service.consul SRV\n  \
-             {container}{proxy}{program} members -http-addr {last}:8500\n  \
-             {program} status -http-addr {last}:8500\n  \
-             {program} explain web -http-addr {last}:8500\n\n\
+             {container}{proxy}{program} members --http-addr {last}:8500\n  \
+             {program} status --http-addr {last}:8500\n  \
+             {program} explain web --http-addr {last}:8500\n\n\
              {remote}Ctrl-C stops the cluster.\n",
             after.as_secs_f64()
         ))

@@ -218,7 +218,7 @@ impl Follower {
         let is_hopeless = attempts.is_some_and(|attempts| self.failures > attempts);
         if self.answer.is_none() && self.gives_up && is_hopeless {
             return Err(if is_unreachable {
-                let advice = "start an agent (`corediscover agent -dev`), or set its address with -consul-addr or \
+                let advice = "start an agent (`corediscover agent --dev`), or set its address with --consul-addr or \
                               CONSUL_HTTP_ADDR";
                 advise(error, advice)
             } else {

@@ -55,7 +55,7 @@ impl Job {
             Source::File(path) => {
                 let text = bounded::read(path)
                     .with_context(|| format!("cannot read the template {}", path.display()));
-                (path.display().to_string(), text.hint("`-template` takes TEMPLATE:FILE:COMMAND")?)
+                (path.display().to_string(), text.hint("`--template` takes TEMPLATE:FILE:COMMAND")?)
             }
             // A configuration may have many inline templates, so errors identify each by its destination.
             Source::Text(text) => {

@@ -131,7 +131,7 @@ fn check_visibility(found: &[Disagreement]) -> anyhow::Result<()> {
     }
     Err(fault(
         "nothing was uninstalled: the token cannot read all nodes, so it is unknown whether the cluster needs this one",
-        "pass a token with `node` read permission for all nodes with -token-file; --force uninstalls anyway",
+        "pass a token with `node` read permission for all nodes with --token-file; --force uninstalls anyway",
     ))
 }
 

@@ -57,12 +57,12 @@ fn summary(report: &AuditReport, mode: &str) -> String {
     } else if *dropped > 0 {
         format!(
             "The list is full (requests not listed: {dropped}). Give these programs tokens, and then run \
-             `corediscover acl audit -clear` to see the others."
+             `corediscover acl audit --clear` to see the others."
         )
     } else {
         format!(
             "Security mode `on` would refuse or filter these requests, which this agent has served since \
-             {since}. Give these programs tokens, and then run `corediscover acl audit -clear`."
+             {since}. Give these programs tokens, and then run `corediscover acl audit --clear`."
         )
     }
 }

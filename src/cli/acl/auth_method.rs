@@ -120,7 +120,7 @@ fn read_config(argument: &str) -> anyhow::Result<Value> {
     let config = serde_json::from_str(&text::decode(&bytes).context(PROBLEM)?)
         .context("Error parsing JSON for auth method config");
     if Path::new(argument).is_file() {
-        return config.hint("to read a file, put @ before its name: -config @FILE");
+        return config.hint("to read a file, put @ before its name: --config @FILE");
     }
     config
 }

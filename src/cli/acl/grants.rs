@@ -68,16 +68,16 @@ pub(super) struct MergeArgs {
     /// Add the given policies, roles and identities to the existing ones instead of replacing them.
     #[arg(long)]
     merge_policies: bool,
-    /// Same as -merge-policies.
+    /// Same as --merge-policies.
     #[arg(long, hide = true)]
     merge_roles: bool,
-    /// Same as -merge-policies.
+    /// Same as --merge-policies.
     #[arg(long, hide = true)]
     merge_service_identities: bool,
-    /// Same as -merge-policies.
+    /// Same as --merge-policies.
     #[arg(long, hide = true)]
     merge_node_identities: bool,
-    /// Same as -merge-policies.
+    /// Same as --merge-policies.
     #[arg(long, hide = true)]
     merge_templated_policies: bool,
 }
@@ -135,7 +135,7 @@ impl RoleArgs {
 }
 
 impl GrantArgs {
-    /// Converts the flags to grants. Fails if an identity or `-var` is malformed.
+    /// Converts the flags to grants. Fails if an identity or `--var` is malformed.
     pub(super) fn read(&self) -> Result<Grants, String> {
         let services = self.service_identity.iter().map(|text| {
             let parts: Vec<&str> = text.split(':').collect();
@@ -167,7 +167,7 @@ impl GrantArgs {
     }
 }
 
-/// Parses a `-var` argument. The only variable of templated policies is `name`.
+/// Parses a `--var` argument. The only variable of templated policies is `name`.
 pub(super) fn variable(text: &str) -> Result<Variables, String> {
     match text.split_once(':') {
         Some((key, value)) if key.eq_ignore_ascii_case("name") => Ok(Variables { name: value.to_owned() }),

@@ -70,7 +70,7 @@ pub(super) fn path<T: Kind>(id: &str) -> String {
     format!("/v1/acl/{}/{}", T::ONE, escape(id))
 }
 
-/// Reports that `-name` is required to create an object.
+/// Reports that `--name` is required to create an object.
 pub(super) fn refuse_no_name(output: &mut Output) -> u8 {
     output.refuse(&format!("Missing require '-name' flag\n{}", usage_of("acl").trim_end()))
 }

@@ -25,7 +25,7 @@ enum TemplatedPolicyCommand {
         #[command(flatten)]
         common: CommonArgs,
     },
-    /// Print the variables of a templated policy; with -meta, also print its rules.
+    /// Print the variables of a templated policy; with --meta, also print its rules.
     Read {
         #[command(flatten)]
         common: CommonArgs,

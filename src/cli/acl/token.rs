@@ -119,7 +119,7 @@ struct NameArgs {
 impl NameArgs {
     fn warn(&self, output: &mut Output) {
         if self.name.is_some() {
-            output.note("warning: -name has no effect, because tokens have no names; use -description");
+            output.note("warning: --name has no effect, because tokens have no names; use --description");
         }
     }
 }

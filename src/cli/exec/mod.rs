@@ -35,7 +35,7 @@ pub(crate) struct Args {
     /// KV prefix under which the job and its results are stored.
     #[arg(long, default_value = PREFIX)]
     prefix: String,
-    /// Run the command in a shell (the agent's `SHELL`); `-shell=false` runs it directly.
+    /// Run the command in a shell (the agent's `SHELL`); `--shell=false` runs it directly.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     shell: Option<bool>,
     /// Stop after this long without a response; doubled while a node is still running the command.
@@ -100,7 +100,7 @@ fn requested_job(args: &Args) -> Result<(Job, Duration), String> {
         duration::parse_positive(text)
             .map_err(|error| format!("invalid value {text:?} for flag {flag}: {error}"))
     };
-    let (wait, pause) = (time("-wait", &args.wait)?, time("-wait-repl", &args.wait_repl)?);
+    let (wait, pause) = (time("--wait", &args.wait)?, time("--wait-repl", &args.wait_repl)?);
     args.filters.check()?;
     let mut job = Job { wait: u64::try_from(wait.as_nanos()).unwrap_or(u64::MAX), ..Job::default() };
     let reads_script = args.words == ["-"];

@@ -23,7 +23,7 @@ const ELSEWHERE: &str =
 
 /// Hint for a name that ACLs may be hiding.
 const HIDDEN: &str = "hint: ACLs may be hiding this name from you, even if it is in the catalog and in DNS: pass a token \
-                      that has `service:read` and `node:read` with -token-file or CONSUL_HTTP_TOKEN_FILE";
+                      that has `service:read` and `node:read` with --token-file or CONSUL_HTTP_TOKEN_FILE";
 
 /// Arguments of `explain`.
 #[derive(clap::Args)]

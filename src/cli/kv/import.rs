@@ -60,7 +60,7 @@ pub(super) fn read(bytes: &[u8]) -> anyhow::Result<Vec<Entry>> {
                 format!(
                     "the key {key:?} is in several namespaces or partitions, which would overwrite each other"
                 ),
-                "export each one separately, and import it with its own -prefix",
+                "export each one separately, and import it with its own --prefix",
             ));
         }
     }

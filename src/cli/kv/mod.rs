@@ -68,10 +68,10 @@ struct Get {
     /// Print values in base64.
     #[arg(long)]
     base64: bool,
-    /// With -keys but not -recurse: print names only up to this separator.
+    /// With --keys but not --recurse: print names only up to this separator.
     #[arg(long, default_value = "/")]
     separator: String,
-    /// Key to read, or the prefix for -keys and -recurse.
+    /// Key to read, or the prefix for --keys and --recurse.
     #[arg(default_value = "", hide_default_value = true)]
     key: String,
 }
@@ -83,13 +83,13 @@ struct Delete {
     /// Delete all keys under the prefix.
     #[arg(long)]
     recurse: bool,
-    /// Delete only if the key's modify index equals -modify-index.
+    /// Delete only if the key's modify index equals --modify-index.
     #[arg(long)]
     cas: bool,
-    /// The modify index for -cas.
+    /// The modify index for --cas.
     #[arg(long)]
     modify_index: Option<u64>,
-    /// Key to delete, or the prefix for -recurse.
+    /// Key to delete, or the prefix for --recurse.
     #[arg(default_value = "", hide_default_value = true)]
     key: String,
 }

@@ -10,19 +10,19 @@ use crate::cli::{EXIT_SUCCESS, Output, block_on};
 pub(super) struct Args {
     #[command(flatten)]
     connection: ConnectionArgs,
-    /// Write only if the key's modify index equals -modify-index.
+    /// Write only if the key's modify index equals --modify-index.
     #[arg(long)]
     cas: bool,
-    /// The modify index for -cas; 0, the default, means that the key must not exist.
+    /// The modify index for --cas; 0, the default, means that the key must not exist.
     #[arg(long)]
     modify_index: Option<u64>,
-    /// Write only if the session given by -session can lock the key.
+    /// Write only if the session given by --session can lock the key.
     #[arg(long)]
     acquire: bool,
-    /// Write only if the session given by -session holds the lock, and release it.
+    /// Write only if the session given by --session holds the lock, and release it.
     #[arg(long)]
     release: bool,
-    /// Session ID for -acquire and -release, as returned by `PUT /v1/session/create`.
+    /// Session ID for --acquire and --release, as returned by `PUT /v1/session/create`.
     #[arg(long, value_name = "ID", default_value = "", hide_default_value = true)]
     session: String,
     /// Arbitrary number to store with the key.

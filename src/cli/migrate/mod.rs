@@ -22,7 +22,7 @@ use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, logging, token};
 const ROUNDS_MAX: usize = 3;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Arguments of `migrate`. `-http-addr`, `-token-file` and the `CONSUL_*` variables refer to the new cluster.
+/// Arguments of `migrate`. `--http-addr`, `--token-file` and the `CONSUL_*` variables refer to the new cluster.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// Address of Consul's HTTP API. With --follow, choose the server that moves last.
@@ -70,7 +70,7 @@ pub(crate) struct Args {
 
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     if !args.connection.query().is_empty() {
-        return Err(fault("migrate does not support -datacenter or -stale", "remove the flag"));
+        return Err(fault("migrate does not support --datacenter or --stale", "remove the flag"));
     }
     let tls = TlsArgs {
         ca_file: args.from_ca_file,

@@ -23,7 +23,7 @@ pub(super) fn overview(comparison: &Comparison) -> String {
     let warning = comparison.other_datacenter().map(|ours| {
         let theirs = &comparison.report.datacenter;
         format!(
-            "\nWarning: Consul's datacenter is {theirs:?}, and the new one is {ours:?}. DNS names, policies and node \
+            "\nwarning: Consul's datacenter is {theirs:?}, and the new one is {ours:?}. DNS names, policies and node \
              identities that name {theirs:?} will not apply.\n"
         )
     });

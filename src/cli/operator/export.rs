@@ -75,7 +75,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         // The agent's own hint suggests a narrower read, which an export cannot make.
         return Err(fault(
             format!("Error reading the cluster: {cause}"),
-            "this client agent cannot relay so much data: run the command on a server, or point -http-addr at one",
+            "this client agent cannot relay so much data: run the command on a server, or point --http-addr at one",
         ));
     }
     let exported = explain(exported, "Error reading the cluster")?;

@@ -82,7 +82,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             let name = format!("auth method {:?}", method.method.name);
             if !args.auth_methods {
                 output.note(&format!(
-                    "{name}: skipped, because it grants access; pass -auth-methods to import it"
+                    "{name}: skipped, because it grants access; pass --auth-methods to import it"
                 ));
             } else if explain(
                 auth_methods::import(&client, method, &options).await,

@@ -20,7 +20,7 @@ const WITHOUT_SERVERS: &str = "if a server is left, run this there. In a secured
 pub(crate) struct Args {
     #[command(flatten)]
     connection: LocalConnectionArgs,
-    /// ID of the cluster that lost quorum, as shown by `members -detailed`; required as confirmation.
+    /// ID of the cluster that lost quorum, as shown by `members --detailed`; required as confirmation.
     #[arg(long, value_name = "CLUSTER ID")]
     cluster: Option<String>,
     /// Continue even if another server that could recover the cluster is unreachable or has already been
@@ -36,7 +36,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let has_keys = tags[TAG_ROLE] == ROLE_SERVER;
     let Some(cluster) = args.cluster else {
         return Err(what_it_does(has_keys, tags["cluster"].as_str().unwrap_or("CLUSTER-ID"))
-            .context(Usage("operator recover needs -cluster")));
+            .context(Usage("operator recover needs --cluster")));
     };
     let response = block_on(async {
         let mut query = vec![("cluster", cluster.as_str())];
@@ -66,7 +66,7 @@ fn explain_refusal<T>(result: Result<T, ClientError>, what: &str) -> anyhow::Res
 
 /// Builds the error that explains the consequences of recovery and gives the command with the cluster ID.
 fn what_it_does(has_keys: bool, cluster: &str) -> anyhow::Error {
-    let command = format!("corediscover operator recover -cluster {cluster}");
+    let command = format!("corediscover operator recover --cluster {cluster}");
     if has_keys {
         return fault(
             "recovery forms a new cluster from this server's data, without any writes that reached only the lost \
@@ -80,7 +80,7 @@ fn what_it_does(has_keys: bool, cluster: &str) -> anyhow::Error {
     fault(
         "this machine is a client: it has the cluster's nodes, services and checks, but no KV entries",
         format!(
-            "if a server is left, run this there. If all are gone for good, run `{command} -force` here, then restore \
+            "if a server is left, run this there. If all are gone for good, run `{command} --force` here, then restore \
              a backup with `corediscover snapshot restore FILE`. An export has no tokens, but `corediscover operator import FILE` \
              restores its KV entries. With `verify_server_hostname`, first give this agent a server certificate"
         ),

@@ -45,7 +45,7 @@ fn next_key(text: &str) -> anyhow::Result<NextKey> {
         return Ok(NextKey::Known(id));
     }
     let advice =
-        "run `corediscover keyring -print` on a member of the cluster to join, and save the key in a file";
+        "run `corediscover keyring --print` on a member of the cluster to join, and save the key in a file";
     let key = source::read(text).map_err(|error| fault(error, advice))?;
     let key = String::from_utf8_lossy(&key).trim().parse::<ClusterKey>();
     key.map(NextKey::Given)

@@ -59,7 +59,7 @@ async fn set(client: &Client, mode: SecurityMode) -> anyhow::Result<SecurityStat
     }
     Err(fault(
         format!("the cluster's security mode is {mode}, but this agent has not finished applying it"),
-        "an agent with -secure always enforces `on`; for other causes, see `journalctl -u corediscover-agent`",
+        "an agent with --secure always enforces `on`; for other causes, see `journalctl -u corediscover-agent`",
     ))
 }
 

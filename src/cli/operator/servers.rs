@@ -29,7 +29,7 @@ enum ServersCommand {
         /// Number of servers: use 3 to tolerate one failure, or 5 to tolerate two.
         count: u32,
     },
-    /// Replace a server with a client now. Applies the current proposal unless -old or -new is given.
+    /// Replace a server with a client now. Applies the current proposal unless --old or --new is given.
     Replace {
         #[command(flatten)]
         connection: ConnectionArgs,

@@ -25,7 +25,7 @@ use registry::{EtcdFlags, OpenRegistry};
 
 /// The form of the command line, shown in usage errors.
 const FORM: &str =
-    "corediscover registrator [options] <registry URI>, for example `-ip 10.0.0.1 consul://127.0.0.1:8500`";
+    "corediscover registrator [options] <registry URI>, for example `--ip 10.0.0.1 consul://127.0.0.1:8500`";
 
 /// Arguments of `registrator`.
 #[derive(clap::Args)]
@@ -157,21 +157,21 @@ pub(super) fn settings(args: &Args) -> anyhow::Result<Settings> {
     };
     let drain = match args.drain.trim() {
         "" => None,
-        how => Some(Drain::read(how).context("-drain must be \"deregister\" or \"maintenance\"")?),
+        how => Some(Drain::read(how).context("--drain must be \"deregister\" or \"maintenance\"")?),
     };
     let retry_interval = u64::try_from(args.retry_interval)
         .ok()
         .filter(|milliseconds| *milliseconds > 0)
         .context("-retry-interval must be greater than 0")?;
-    anyhow::ensure!(!args.tags.contains("{{"), "templates in -tags are not supported; give plain tags");
+    anyhow::ensure!(!args.tags.contains("{{"), "templates in --tags are not supported; give plain tags");
     let ip = bare_address(&args.ip);
     if ip.contains(char::is_whitespace) {
-        return Err(anyhow::anyhow!("-ip {}: expected a single address", args.ip.trim()))
+        return Err(anyhow::anyhow!("--ip {}: expected a single address", args.ip.trim()))
             .hint("give the address at which the other machines reach this one");
     }
     let is_unusable = ip.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_unspecified());
     if is_unusable {
-        return Err(anyhow::anyhow!("-ip {}: no other machine can reach this address", args.ip))
+        return Err(anyhow::anyhow!("--ip {}: no other machine can reach this address", args.ip))
             .hint("give the address at which the other machines reach this one");
     }
     let mut compat = Compat::default();
@@ -180,7 +180,7 @@ pub(super) fn settings(args: &Args) -> anyhow::Result<Settings> {
             "tags-reversed" => compat.tags_reversed = true,
             "network-address" => compat.network_address = true,
             other => anyhow::bail!(
-                "-compat {other}: the possible values are `tags-reversed` and `network-address`"
+                "--compat {other}: the possible values are `tags-reversed` and `network-address`"
             ),
         }
     }
@@ -189,7 +189,7 @@ pub(super) fn settings(args: &Args) -> anyhow::Result<Settings> {
         match what {
             "checks" => trust.checks = true,
             "services" => trust.services = true,
-            other => anyhow::bail!("-trust {other}: the possible values are `checks` and `services`"),
+            other => anyhow::bail!("--trust {other}: the possible values are `checks` and `services`"),
         }
     }
     Ok(Settings {
@@ -213,7 +213,7 @@ pub(super) fn settings(args: &Args) -> anyhow::Result<Settings> {
     })
 }
 
-/// Treats an empty value as unset, as gliderlabs/registrator does, because units contain `-ip ${ADDRESS}`
+/// Treats an empty value as unset, as gliderlabs/registrator does, because units contain `--ip ${ADDRESS}`
 /// with a variable that may be unset.
 fn given(text: &str) -> Option<String> {
     Some(text.trim().to_owned()).filter(|text| !text.is_empty())

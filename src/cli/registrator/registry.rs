@@ -18,7 +18,7 @@ use crate::cli::tls_options::TlsArgs;
 use crate::cli::token;
 
 /// Hint for an invalid combination of etcd TLS flags.
-const TLS_ADVICE: &str = "give -etcd-ca, and -etcd-cert and -etcd-key together or not at all";
+const TLS_ADVICE: &str = "give --etcd-ca, and --etcd-cert and --etcd-key together or not at all";
 
 /// Connection flags for registries in etcd.
 #[derive(clap::Args)]

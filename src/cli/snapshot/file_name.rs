@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use crate::cli::block_on;
 use crate::cli::connection::{ConnectionArgs, explain};
 
-/// A value of `-append-filename`.
+/// A value of `--append-filename`.
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum NamePart {
     Version,

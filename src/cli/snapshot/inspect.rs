@@ -23,10 +23,10 @@ pub(crate) struct Args {
     /// Also break down the KV entries by key prefix.
     #[arg(long)]
     kvdetails: bool,
-    /// With -kvdetails: number of slash-separated key segments to group by.
+    /// With --kvdetails: number of slash-separated key segments to group by.
     #[arg(long, default_value_t = 2)]
     kvdepth: usize,
-    /// With -kvdetails: only keys that begin with this prefix.
+    /// With --kvdetails: only keys that begin with this prefix.
     #[arg(long, default_value = "", hide_default_value = true)]
     kvfilter: String,
     /// Output format: `pretty` or `json`.

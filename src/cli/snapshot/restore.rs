@@ -30,7 +30,7 @@ pub(super) struct Args {
     /// Also submit the scheduler's units that the cluster no longer has, on the machines that ran them.
     #[arg(long, conflicts_with = "datacenter")]
     units: bool,
-    /// Like -units, but restore nothing else.
+    /// Like --units, but restore nothing else.
     #[arg(long, conflicts_with_all = ["units", "datacenter"])]
     only_units: bool,
     /// Private SSH or age key that decrypts an uploaded snapshot; may be repeated.
@@ -91,7 +91,7 @@ async fn restore(args: &Args, client: Client, bytes: Bytes, output: &mut Output)
     let before = Summary::of_cluster(&client, &query).await;
     if args.only_units {
         let saved = snapshot_file::read(&bytes).context("Error reading snapshot")?;
-        let before = before.hint("pass a management token, and point -http-addr at a server")?;
+        let before = before.hint("pass a management token, and point --http-addr at a server")?;
         return units::submit(&client, &before.schedule, saved.catalog.table(), output).await;
     }
     let datacenter = match query.iter().find(|(name, _)| *name == "dc") {
@@ -156,7 +156,7 @@ fn warn_about_datacenter(saved: &Catalog, of_consul: Option<&str>, own: Option<&
     if let (Some(theirs), Some(own)) = (names.first(), own.filter(|own| !names.contains(own))) {
         output.note(&format!(
             "warning: the snapshot is from the datacenter {theirs:?}, and has replaced the data of {own:?}\n\
-             {HINT_PREFIX}if that was a mistake, restore a snapshot of {own:?}, and pass -datacenter for this one"
+             {HINT_PREFIX}if that was a mistake, restore a snapshot of {own:?}, and pass --datacenter for this one"
         ));
     }
 }

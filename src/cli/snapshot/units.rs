@@ -19,7 +19,7 @@ pub(super) fn report_skipped(current: &Schedule, saved: &Schedule, output: &mut 
     }
     if !plan.submissions.is_empty() {
         let units = counted(plan.submissions.len(), "missing unit");
-        output.note(&format!("{HINT_PREFIX}repeat the command with -only-units to restore {units}"));
+        output.note(&format!("{HINT_PREFIX}repeat the command with --only-units to restore {units}"));
     }
 }
 
@@ -45,7 +45,7 @@ pub(super) async fn submit(
         let body = serde_json::to_vec(&changes_for(saved, submission))?;
         let reply = client.put(CHANGES_PATH, &[], body).await.and_then(Reply::accepted);
         reply.with_context(|| format!("cannot restore the unit {name}")).hint(
-            "repeat the command with -only-units; after a restore, use a token that the snapshot contains",
+            "repeat the command with --only-units; after a restore, use a token that the snapshot contains",
         )?;
         output.data(&format!("Submitted {name}{place}\n"))?;
     }

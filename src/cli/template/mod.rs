@@ -38,13 +38,13 @@ fn connect(agent: AgentConnection<'_>) -> anyhow::Result<Client> {
     let token = token::read(agent.token_file, Some(agent.token))?;
     let AgentTls { ca_file, ca_path, client_cert, client_key, server_name } = agent.tls.clone();
     if client_cert.is_none() && client_key.is_some() {
-        return Err(fault("a client key was given without its certificate", "add -consul-ssl-cert"));
+        return Err(fault("a client key was given without its certificate", "add --consul-ssl-cert"));
     }
     // The certificate file may also contain the key.
     let client_key = client_key.or_else(|| client_cert.clone());
     let tls = TlsArgs { ca_file, ca_path, client_cert, client_key, tls_server_name: server_name };
     let client = tls.client_at(agent.address, token, agent.verifies);
-    let client = client.hint("check -consul-addr and the -consul-ssl-* flags")?;
+    let client = client.hint("check --consul-addr and the -consul-ssl-* flags")?;
     let client = token::or_unit(client.with_token_file(agent.token_file), MachineToken::Template)?;
     Ok(match agent.login {
         Some((name, password)) => client.with_login(name, password),

@@ -162,9 +162,9 @@ pub(super) fn machine_in_another_cluster(network: &Network, server: &Machine, et
     let refused = other.try_run(&[INSTALLED, "join", &server.address]);
     let text = String::from_utf8(refused.stderr).unwrap();
     assert!(!refused.status.success() && text.contains("key this machine does not have"), "{text}");
-    assert!(text.contains(" keyring -print | ") && text.contains(" keyring -install - && "), "{text}");
+    assert!(text.contains(" keyring --print | ") && text.contains(" keyring --install - && "), "{text}");
     let key = server.run(&[INSTALLED, "keyring", "-print"]);
-    sh(&other, &format!("echo {} | {INSTALLED} keyring -install -", key.trim()));
+    sh(&other, &format!("echo {} | {INSTALLED} keyring --install -", key.trim()));
     let refused = other.try_run(&[INSTALLED, "join", &server.address]);
     let text = String::from_utf8(refused.stderr).unwrap();
     assert!(!refused.status.success() && text.contains("Clusters cannot be merged"), "{text}");

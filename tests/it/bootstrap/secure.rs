@@ -35,7 +35,7 @@ fn no_revision_of_an_open_etcd_contains_the_key() {
     sudo(&server, "corediscover kv put a 1");
     let client = start("m2", &etcd.url(), &flags);
     assert_eq!(sudo(&client, "corediscover kv get a"), "1\n");
-    sudo(&server, &format!("corediscover keyring -install {}", KEY.replace('B', "C")));
+    sudo(&server, &format!("corediscover keyring --install {}", KEY.replace('B', "C")));
     // The leader restores a lost certificate.
     etcd.etcdctl(&["del", &format!("{PREFIX}/cluster")]);
     certificate(&etcd);

@@ -40,7 +40,7 @@ fn datacenter_with_acls_does_not_lend_its_default_token_to_an_open_one() {
     assert_eq!(ask(&open, "", "PUT", "/v1/txn?dc=dc2", &json!("x".repeat(100_000))).unwrap().0, 403);
     assert_eq!(open.get("/v1/catalog/service/web?dc=dc2"), Some(json!([])));
     until("the name is hidden", || super::response_code(&open, "web.service.dc2.consul") == "NXDOMAIN");
-    assert_contains(&run(&open, "corediscover keyring -list", 1), "keyring:read");
+    assert_contains(&run(&open, "corediscover keyring --list", 1), "keyring:read");
 
     until("the open datacenter is reported", || {
         run(&closed, "corediscover operator federation", 0).contains("dc1 has none")

@@ -39,7 +39,7 @@ fn duplicate_names_and_other_keys_are_refused_with_the_reason() {
     assert_contains(&join(&double, &first, 1), "force-leave -wan dc2");
     assert_contains(&join(&stranger, &first, 1), "no key in common");
     assert_eq!(first.get("/v1/catalog/datacenters"), Some(json!(["dc1", "dc2"])));
-    run(&stranger, &format!("corediscover keyring -install {KEY}"), 0);
+    run(&stranger, &format!("corediscover keyring --install {KEY}"), 0);
     join(&stranger, &first, 0);
 }
 
@@ -128,14 +128,14 @@ fn key_rotation_reaches_all_datacenters_and_is_refused_while_one_is_down() {
     for change in [format!("-install {OTHER_KEY}"), format!("-use {OTHER_KEY}"), format!("-remove {KEY}")] {
         run(&first, &format!("corediscover keyring {change}"), 0);
     }
-    let listed = run(&second, "corediscover keyring -list", 0);
+    let listed = run(&second, "corediscover keyring --list", 0);
     assert_contains(
         &listed,
         &format!("WAN:\n  {OTHER_KEY} [2/2]\n\ndc2 (LAN):\n  {OTHER_KEY} [1/1]\n\ndc1 (LAN)"),
     );
     second.kill();
     assert_contains(
-        &run(&first, &format!("corediscover keyring -install {KEY}"), 1),
+        &run(&first, &format!("corediscover keyring --install {KEY}"), 1),
         "No keyring was changed",
     );
     assert!(!run(&first, "corediscover keyring -list -local-only", 0).contains(KEY));
@@ -152,7 +152,7 @@ fn wrong_wan_address_is_reported_on_both_sides_and_blocks_key_changes() {
     };
     until("dc1 reports it", || reports(&first, "cannot join dc2 at"));
     assert_contains(
-        &run(&first, &format!("corediscover keyring -install {OTHER_KEY}"), 1),
+        &run(&first, &format!("corediscover keyring --install {OTHER_KEY}"), 1),
         "No keyring was changed",
     );
     until("dc2 reports it", || reports(&second, "reaches no server of dc2"));

@@ -79,7 +79,7 @@ fn commands_templates_events_and_watches_use_another_datacenter() {
         ("snapshot save -datacenter dc2 remote.snap", "Saved"),
         ("explain web.service.dc2.consul", "1 of 1"),
         ("rtt -wan server-dc1.dc1 server-dc2.dc2", "WAN coordinates"),
-        ("members -wan", &format!("{}:8302", second.address)),
+        ("members --wan", &format!("{}:8302", second.address)),
         ("status", "dc2"),
         ("snapshot restore -datacenter dc2 remote.snap", "Restored"),
         ("kv get -datacenter dc2 a", "remote"),

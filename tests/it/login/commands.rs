@@ -24,7 +24,7 @@ fn commands_manage_a_method_and_log_in_and_out() {
     fs::write(server.home().join("jwt"), key.sign("RS256", &claims()) + "\r\n").unwrap();
     let (code, _, stderr) =
         server.types("corediscover acl auth-method create -name ci -type jwt -config ci.json");
-    assert!(code == 1 && stderr.contains("-config @FILE"), "{stderr}");
+    assert!(code == 1 && stderr.contains("--config @FILE"), "{stderr}");
     run(&server, "acl auth-method create -name ci -type jwt -max-token-ttl 72h -config @ci.json");
     run(&server, "acl auth-method update -name ci -description CI -token-locality global");
     assert_eq!(

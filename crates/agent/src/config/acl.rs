@@ -175,7 +175,7 @@ fn choice<T: Copy>(text: Option<String>, choices: &[(&str, T)]) -> Converted<Opt
 /// A cluster that used default allow before it was secured keeps that setting for a return to the mode `off`.
 fn default_policy_warning(secure: bool, default_policy: Option<DefaultPolicy>) -> Option<String> {
     (secure && default_policy == Some(DefaultPolicy::Allow)).then(|| {
-        "`acl.default_policy = \"allow\"` has no effect, because -secure denies by default".to_owned()
+        "`acl.default_policy = \"allow\"` has no effect, because --secure denies by default".to_owned()
     })
 }
 

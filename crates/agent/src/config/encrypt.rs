@@ -122,7 +122,7 @@ fn read_key(file: &Path, warnings: &mut Vec<String>) -> anyhow::Result<ClusterKe
          cluster's key file there, and create the container again".to_owned()
     } else {
         format!(
-            "copy the cluster's key there; `corediscover keyring -print` prints it on a member. Only for the first \
+            "copy the cluster's key there; `corediscover keyring --print` prints it on a member. Only for the first \
              machine of a new cluster, run `(umask 077; corediscover keygen > {})`",
             file.display()
         )

@@ -70,7 +70,7 @@ fn is_of_templates(path: &Path) -> bool {
 fn reason_to_skip(path: &Path, dialect: Option<Dialect>) -> Option<&'static str> {
     let has_extension = || path.extension().is_some_and(|own| EXTENSIONS.iter().any(|known| own == *known));
     if path.is_dir() {
-        Some("it is a directory; pass it with another -config-dir to load it")
+        Some("it is a directory; pass it with another --config-dir to load it")
     } else if dialect.is_some() || has_extension() {
         None
     } else {

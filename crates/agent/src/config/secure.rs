@@ -16,8 +16,8 @@ pub(super) fn check(fragment: &Fragment) -> anyhow::Result<()> {
     let conflicts = [
         (
             fragment.dev == Some(true),
-            "-dev, which has no data directory for the tokens",
-            "use `-server -bootstrap -data-dir DIR` instead of -dev",
+            "--dev, which has no data directory for the tokens",
+            "use `--server --bootstrap --data-dir DIR` instead of --dev",
         ),
         (acl.enabled == Some(false), "`acl.enabled = false`", REMOVE),
         (
@@ -38,7 +38,7 @@ pub(super) fn check(fragment: &Fragment) -> anyhow::Result<()> {
     ];
     match conflicts.into_iter().find(|(applies, ..)| *applies) {
         Some((_, setting, advice)) => {
-            Err(fault(format!("-secure cannot be combined with {setting}"), advice))
+            Err(fault(format!("--secure cannot be combined with {setting}"), advice))
         }
         None => Ok(()),
     }

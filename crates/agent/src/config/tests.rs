@@ -353,5 +353,5 @@ fn server_at_decides_whether_this_machine_is_a_server() {
     assert_eq!(check(named(&["localhost"], "240.0.2.3")), (true, Some(3)));
     let both = Fragment { server: Some(true), ..named(&["240.0.2.1"], "240.0.2.2") };
     let error = format!("{:#}", Settings::check(both, "host-9").unwrap_err());
-    assert!(error.contains("-server and -server-at cannot be used together"), "{error}");
+    assert!(error.contains("--server and --server-at cannot be used together"), "{error}");
 }

@@ -306,7 +306,7 @@ fn check_rpc(keys: &Keys, around: TlsContext<'_>) -> anyhow::Result<Option<RpcTl
     if verify_outgoing && certificate.is_none() && around.is_server {
         return Err(fault(
             "verify_outgoing requires servers to present a certificate, but this server has none",
-            "set cert_file and key_file; `corediscover tls cert create -server` creates a certificate",
+            "set cert_file and key_file; `corediscover tls cert create --server` creates a certificate",
         ));
     }
     let server_name = names_count.then(|| format!("server.{}.{}", around.datacenter, around.domain));
@@ -443,7 +443,7 @@ mod tests {
                 "VerifyIncoming set, and no Cert/Key pair provided!",
             ),
             (r#"{"verify_outgoing": true}"#, "VerifyOutgoing set, and no CA certificate provided!"),
-            (r#"{"verify_outgoing": true, "ca_file": "a"}"#, "tls cert create -server"),
+            (r#"{"verify_outgoing": true, "ca_file": "a"}"#, "tls cert create --server"),
             (r#"{"connect": {"ca_config": {"LeafCertTTL": "1s"}}}"#, "between 10s and 8760h"),
             (r#"{"default_intention_policy": "denied"}"#, r#"must be "allow" or "deny""#),
             (r#"{"verify_incoming_https": true}"#, "VerifyIncoming set, and no CA certificate provided!"),

@@ -47,11 +47,11 @@ fn connection_failure(error: RpcError) -> Failure {
     let (cause, fix) = match error {
         RpcError::Unproven { .. } => (
             "the two datacenters have no key in common".to_owned(),
-            "run `corediscover keyring -print` in one datacenter, and `corediscover keyring -install @FILE` with that key in the other",
+            "run `corediscover keyring --print` in one datacenter, and `corediscover keyring --install @FILE` with that key in the other",
         ),
         RpcError::Untrusted(_) => (
             error.to_string(),
-            "sign the certificates of both datacenters with one CA, with `corediscover tls cert create -server -dc NAME`",
+            "sign the certificates of both datacenters with one CA, with `corediscover tls cert create --server --dc NAME`",
         ),
         RpcError::Refused(cause) => (
             cause,

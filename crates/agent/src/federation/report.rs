@@ -102,7 +102,7 @@ impl Inner {
 is_error: false,
 message: format!("{node}.{datacenter} reaches no server of {}", self.datacenter),
 cause: "connections work only in the other direction".to_owned(),
-fix: "check the addresses in `corediscover members -wan`, and allow TCP to them from that server".to_owned(),
+fix: "check the addresses in `corediscover members --wan`, and allow TCP to them from that server".to_owned(),
 }
                     }));
                     round_trips.push(round_trip);

@@ -26,7 +26,7 @@ const TAGS: [&str; 11] =
 /// All servers of all other datacenters may be behind one address.
 const CONNECTIONS_PER_ADDRESS_MAX: usize = 512;
 const NO_CREDENTIALS: &str = "connections between datacenters are always encrypted, but this cluster has neither a key nor verified certificates";
-const ADD_CREDENTIALS: &str = "give both datacenters the same key (-encrypt-file, or `corediscover fleet secure`), or \
+const ADD_CREDENTIALS: &str = "give both datacenters the same key (--encrypt-file, or `corediscover fleet secure`), or \
     certificates from one CA with verify_incoming and verify_outgoing";
 const FREE_THE_PORT: &str = "stop the program that holds the port, or change ports.serf_wan or serf_wan";
 

@@ -92,13 +92,13 @@ impl ClusterNode {
         if role.server != settings.server {
             tracing::info!(
                 server = role.server,
-                "the role saved in the data directory overrides the -server setting"
+                "the role saved in the data directory overrides the --server setting"
             );
             settings.server = role.server;
             anyhow::ensure!(
                 !settings.connect.requests_certificate,
                 "this agent was promoted to a server, which cannot use auto_encrypt.tls; give it a certificate from \
-                 `corediscover tls cert create -server` instead"
+                 `corediscover tls cert create --server` instead"
             );
         }
         let cluster = match &how {

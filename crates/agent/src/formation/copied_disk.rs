@@ -118,7 +118,7 @@ fn may_be_a_copy(data: &Path, original: SocketAddr) -> anyhow::Error {
              the encryption key of that machine's cluster",
             data.display()
         ),
-        "give this machine the cluster's key with -encrypt-file. If the directory is a copy, start this \
+        "give this machine the cluster's key with --encrypt-file. If the directory is a copy, start this \
          machine with an empty data directory and its own node name",
     )
 }

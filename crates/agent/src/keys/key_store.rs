@@ -72,7 +72,7 @@ impl NextKey {
             Self::Known(id) => Some(ring.as_ref().and_then(|ring| ring.get(*id)).cloned().ok_or_else(|| {
                 fault(
                     format!("{} has no key with the id {id}", data.join(KEY_RING_FILE).display()),
-                    "run `corediscover keyring -print` on a machine of the other cluster, save the key to a \
+                    "run `corediscover keyring --print` on a machine of the other cluster, save the key to a \
                      file, and pass it with `--encrypt @FILE`",
                 )
             })?),
@@ -148,9 +148,9 @@ impl KeyStore {
         let ring = known.cloned().or(own);
         if secure && ring.is_none() {
             return Err(fault(
-                "-secure needs a cluster key, because any machine could otherwise join and become a server",
-                "pass the key with -encrypt-file FILE. For a new cluster, create the file with `(umask 077; \
-                 corediscover keygen > FILE)`; otherwise copy the output of `corediscover keyring -print` from a member",
+                "--secure needs a cluster key, because any machine could otherwise join and become a server",
+                "pass the key with --encrypt-file FILE. For a new cluster, create the file with `(umask 077; \
+                 corediscover keygen > FILE)`; otherwise copy the output of `corediscover keyring --print` from a member",
             ));
         }
         let demanded = if secure { Some(true) } else { encrypt.demanded };
@@ -241,7 +241,7 @@ fn with_given(ring: &KeyRing, key: &ClusterKey, keep_others: bool) -> KeyRing {
     } else if keep_others {
         tracing::warn!(
             "the configured cluster key has changed, and the previous keys stay valid; check them with \
-             `corediscover keyring -list`"
+             `corediscover keyring --list`"
         );
         ring.given(key.clone())
     } else {
@@ -256,7 +256,7 @@ fn was_in_a_cluster(disk: &dyn Disk, dir: Option<&Path>) -> bool {
 
 fn read(disk: &dyn Disk, path: &Path) -> anyhow::Result<Option<KeyringFile>> {
     let Some(bytes) = read_if_there_on(disk, path)? else { return Ok(None) };
-    let advice = "copy the file from another machine in the cluster, or remove it and pass the cluster's key with -encrypt-file";
+    let advice = "copy the file from another machine in the cluster, or remove it and pass the cluster's key with --encrypt-file";
     KEY_RING_FORMAT.decode(&bytes).map(Some).map_err(|error| error.about_secrets(path, advice))
 }
 
@@ -352,7 +352,7 @@ mod tests {
         assert_eq!(ring(dir.path(), Some(&key(1)), None), Some(KeyRing::new(key(2))));
         let refused = corediscover_host::hint::report(&next(&NextKey::Known(key(1).id())).unwrap_err());
         assert!(
-            refused.contains("has no key with the id ") && refused.contains("keyring -print"),
+            refused.contains("has no key with the id ") && refused.contains("keyring --print"),
             "{refused}"
         );
         next(&NextKey::Known(key(2).id())).unwrap();

@@ -80,7 +80,7 @@ async fn join_all(gossip: &Gossip, wishes: &Joining) -> JoinReport {
             if has_other_addresses(gossip, wishes).await {
                 reasons.push(format!(
                     "every agent that responded has this agent's name, {} (if they are other machines, give \
-                     each its own name with -node)",
+                     each its own name with --node)",
                     gossip.name
                 ));
             } else if !*gossip.looked.borrow() {

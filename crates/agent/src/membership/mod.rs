@@ -56,7 +56,7 @@ const IDENTITY_TIMEOUT: Duration = Duration::from_secs(2);
 const PORT_ATTEMPTS: usize = 16;
 /// Hint for an address that is in use.
 const IN_USE: &str =
-    "is another agent running? choose another address with -bind or port with ports.serf_lan";
+    "is another agent running? choose another address with --bind or port with ports.serf_lan";
 
 /// Settings of this member.
 #[derive(Debug, Clone)]

@@ -22,7 +22,7 @@ use crate::tasks::cluster_report::RESPONSE_TIMEOUT;
 
 /// Hint for a server that does not respond.
 const ADVICE_SILENT: &str =
-    "Wait a moment and try again. If that machine never responds, stop its agent or use -force";
+    "Wait a moment and try again. If that machine never responds, stop its agent or use --force";
 
 /// A server of our cluster that responds.
 struct Survivor {
@@ -101,7 +101,7 @@ impl Roles {
     ) -> Result<(), String> {
         if !recovery.force {
             return Err("this machine is a client and has no Raft log: recover the cluster on a server. If \
-                every server is permanently lost, repeat the command here with -force. That keeps the \
+                every server is permanently lost, repeat the command here with --force. That keeps the \
                 nodes, services and checks, but loses the KV entries"
                 .to_owned());
         }
@@ -290,7 +290,7 @@ impl Roles {
         if let Some((who, founder)) = all.find(|(_, founder)| binding(founder)) {
             return Err(format!(
                 "{who} has promised that {founder} may recover the cluster. Run the command on {founder}, \
-                 or use -force here if that machine is permanently lost"
+                 or use --force here if that machine is permanently lost"
             ));
         }
         // The servers that hold older promises must have yielded to this one.

@@ -232,7 +232,7 @@ pub(crate) fn dns_settings(settings: &Settings) -> anyhow::Result<DnsSettings> {
         if settings.ports.dns == Some(address.port()) && settings.dns.contains(&address.ip()) {
             return Err(fault(
                 format!("the recursor {address} is this agent's own DNS server"),
-                "set -recursor to another DNS server, such as your network's",
+                "set --recursor to another DNS server, such as your network's",
             ));
         }
         recursors.push(address);

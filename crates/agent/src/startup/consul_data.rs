@@ -55,7 +55,7 @@ pub(crate) fn take_over(settings: &Settings) -> anyhow::Result<Option<String>> {
     let Some(dir) = &settings.data_dir else { return Ok(None) };
     import(dir, settings.acl.persists_tokens).map_err(|error| {
         let error = error.context(format!("cannot take over Consul's data directory {}", dir.display()));
-        advise_if_none(error, "run the agent as Consul's user, or choose an empty directory with -data-dir")
+        advise_if_none(error, "run the agent as Consul's user, or choose an empty directory with --data-dir")
     })
 }
 

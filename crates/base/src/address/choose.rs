@@ -158,7 +158,7 @@ fn only(
     usable.sort_unstable();
     usable.dedup();
     let mut search = Search { facts, considered: Vec::new() };
-    let advice = "set -advertise to the address at which the other machines can reach this one".to_owned();
+    let advice = "set --advertise to the address at which the other machines can reach this one".to_owned();
     let found = match (usable.as_slice(), default.filter(|address| usable.contains(address))) {
         ([address], _) => Ok((*address, reason.to_owned(), None)),
         ([], _) => Err(none),
@@ -166,7 +166,7 @@ fn only(
             let list = usable.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
             let warning = format!(
                 "found several addresses ({list}); advertising {address}, which has the default route; \
-                 use -advertise to choose another"
+                 use --advertise to choose another"
             );
             Ok((address, "the default route's address, chosen from several".to_owned(), Some(warning)))
         }

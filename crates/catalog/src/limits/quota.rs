@@ -123,7 +123,7 @@ impl Addition {
                 if !others.contains_key(name) && exceeds(others.len() + 1, DATACENTERS_MAX) {
                     return Err(format!(
                         "a federation is limited to {DATACENTERS_MAX} datacenters; remove an unused one with \
-                         `corediscover force-leave -wan NAME`"
+                         `corediscover force-leave --wan NAME`"
                     ));
                 }
                 Ok(())

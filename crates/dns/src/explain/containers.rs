@@ -186,7 +186,7 @@ fn reason(facts: &Facts, remark: &Remark) -> (String, String) {
             "start the container without that variable or label".to_owned(),
         ),
         Remark::NotNamed => (
-            "the registrator runs with `-explicit`, and the container sets no service name".to_owned(),
+            "the registrator runs with `--explicit`, and the container sets no service name".to_owned(),
             name_it(),
         ),
         Remark::NoName(port) => (
@@ -195,7 +195,7 @@ fn reason(facts: &Facts, remark: &Remark) -> (String, String) {
         ),
         Remark::Unreachable { port, address } if address.is_empty() => (
             format!("cannot determine the machine's address for port {port}"),
-            "start the registrator with `-ip ADDRESS`".to_owned(),
+            "start the registrator with `--ip ADDRESS`".to_owned(),
         ),
         Remark::Unreachable { port, address } => (
             format!("port {port} is published on {address}, which other machines cannot reach"),
@@ -203,9 +203,9 @@ fn reason(facts: &Facts, remark: &Remark) -> (String, String) {
         ),
         Remark::NoOwnAddress(port) => (
             format!(
-                "the registrator runs with `-internal`, and the container has no address for port {port}"
+                "the registrator runs with `--internal`, and the container has no address for port {port}"
             ),
-            "attach the container to a network, or start the registrator without `-internal`".to_owned(),
+            "attach the container to a network, or start the registrator without `--internal`".to_owned(),
         ),
         Remark::SameId { port, id } => (
             format!("the service ID `{id}` for port {port} is already used by another container"),

@@ -90,7 +90,7 @@ fn interval(one: i64, other: i64) -> String {
 }
 
 fn issue(facts: &Facts, machine: &str) -> String {
-    let kind = if facts.role == Role::Client { "-client" } else { "-server" };
+    let kind = if facts.role == Role::Client { "--client" } else { "--server" };
     format!(
         "corediscover tls cert create {kind} # in the CA's directory; install the files as cert_file and key_file \
          on {machine}, and run `corediscover reload` there"
@@ -206,7 +206,7 @@ fn cannot_serve(problem: &str, facts: &Facts) -> Option<Finding> {
 fn rejected(rejection: &Rejection, facts: &Facts) -> Finding {
     let symptom = rejection.to_string();
     if rejection.is_about_key {
-        let fix = "corediscover keyring -list # on both machines; set the cluster's key in `encrypt` where it is missing";
+        let fix = "corediscover keyring --list # on both machines; set the cluster's key in `encrypt` where it is missing";
         return Finding::error(symptom, "the two agents have no cluster key in common", fix);
     }
     let own = facts.certificates.iter().find(|tls| tls.service == Service::Rpc);

@@ -48,7 +48,7 @@ fn gossip(gossip: &Gossip) -> Option<String> {
     let Some(ring) = &gossip.ring else {
         return Some(format!(
             "this cluster has no key: anyone who can reach port {} of a machine can join. Create a key with \
-             `corediscover keygen` and pass it to the agents with `-encrypt-file FILE`, one machine at a time",
+             `corediscover keygen` and pass it to the agents with `--encrypt-file FILE`, one machine at a time",
             gossip.port
         ));
     };
@@ -63,7 +63,7 @@ fn gossip(gossip: &Gossip) -> Option<String> {
              key: {keyless}"
         )),
         PlainText::Allowed => Some(format!(
-            "machines without the cluster's key are accepted until you run `corediscover keyring -plain-text \
+            "machines without the cluster's key are accepted until you run `corediscover keyring --plain-text \
              refuse`. These machines lack the key: {keyless}"
         )),
     }

@@ -43,11 +43,11 @@ impl Reason {
             Self::NotApplicable => ("not applicable", ""),
             Self::Token => (
                 "a token is needed",
-                "use sudo on a member of a secured cluster, or pass -token-file with a token that has `agent`, `node`, \
+                "use sudo on a member of a secured cluster, or pass --token-file with a token that has `agent`, `node`, \
                  `operator` and `service` read",
             ),
             Self::Tls => {
-                ("TLS to the agent fails", "pass -ca-file, and if required -client-cert and -client-key")
+                ("TLS to the agent fails", "pass --ca-file, and if required --client-cert and --client-key")
             }
             Self::Root => ("root is needed", "run this command with sudo"),
             Self::Container => ("a container cannot inspect its host", "check these on the host"),

@@ -109,7 +109,7 @@ fn api_access(protection: &Protection, policy: Level) -> (String, Option<&'stati
         None => ("unknown".to_owned(), None),
         Some([]) => ("read the servers' addresses".to_owned(), None),
         Some(permissions) => {
-            let show = "corediscover acl token read -id anonymous # remove policies from this token, or unset the \
+            let show = "corediscover acl token read --id anonymous # remove policies from this token, or unset the \
                         agent's `default` token";
             (permissions.join(", "), (!permissions.iter().all(is_discovery)).then_some(show))
         }

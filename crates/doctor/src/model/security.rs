@@ -53,7 +53,7 @@ pub fn judge(mode: SecurityMode, policy: Enforcement, members: &[Member]) -> Che
         names(&|member| member.tags.contains_key(TAG_SECURE)).filter(|_| mode != SecurityMode::On)
     {
         findings.push(Finding::error(
-            format!("the cluster's security mode is `{mode}`, although these members run with -secure: {names}"),
+            format!("the cluster's security mode is `{mode}`, although these members run with --secure: {names}"),
             "the flag secures the cluster only if all servers have it; until then, the other members are open",
             SECURE,
         ));
@@ -116,9 +116,9 @@ fn different_keys(members: &[Member]) -> Option<Finding> {
         description.unwrap_or_else(|| NO_KEY.to_owned())
     });
     let fix = if groups.contains_key(NO_KEY) {
-        "corediscover keyring -begin @KEY_FILE # on each member that has no key"
+        "corediscover keyring --begin @KEY_FILE # on each member that has no key"
     } else {
-        "corediscover keyring -list # then repeat the change that has not reached all members"
+        "corediscover keyring --list # then repeat the change that has not reached all members"
     };
     (groups.len() > 1).then(|| {
         let symptom = format!("the members' cluster keys differ: {}", list(&groups));

@@ -112,7 +112,7 @@ impl UnitToken {
     pub fn findings(&self, program: &str, has_tokens_unit: bool) -> Vec<Finding> {
         let Self { unit, kind, origin, .. } = self;
         let purpose = if *kind == MachineToken::Root { "scheduler" } else { kind.name() };
-        let create = format!("{program} acl token create -description {purpose} -policy-name POLICY");
+        let create = format!("{program} acl token create --description {purpose} --policy-name POLICY");
         let (token, replace) = match origin {
             Origin::Anonymous => (
                 "the unit has no token, and the anonymous token".to_owned(),
@@ -136,7 +136,7 @@ impl UnitToken {
         let grant = match origin {
             Origin::Machine => {
                 format!(
-                    "{program} acl policy update -name corediscover-{kind} -rules @FILE # with its current rules and the missing ones"
+                    "{program} acl policy update --name corediscover-{kind} --rules @FILE # with its current rules and the missing ones"
                 )
             }
             _ => replace.clone(),

@@ -105,7 +105,7 @@ impl GossipBirth {
             && expect != certificate.expect
         {
             return Some(format!(
-                "this server has -bootstrap-expect {expect}, but the proposal lists {} servers",
+                "this server has --bootstrap-expect {expect}, but the proposal lists {} servers",
                 certificate.expect
             ));
         }

@@ -380,14 +380,14 @@ impl GossipBirth {
         }
         let Some(expect) = self.me.expect else {
             return Some(
-                "waiting to join a cluster, or for a server with -bootstrap-expect to form one".to_owned(),
+                "waiting to join a cluster, or for a server with --bootstrap-expect to form one".to_owned(),
             );
         };
         if let Some((other, theirs)) = self.seen.values().find_map(|server| {
             server.expect.filter(|theirs| *theirs != expect).map(|theirs| (server, theirs))
         }) {
             return Some(format!(
-                "cannot bootstrap the cluster: server {} has -bootstrap-expect {theirs}, but this server has {expect}; \
+                "cannot bootstrap the cluster: server {} has --bootstrap-expect {theirs}, but this server has {expect}; \
                  set the same value on all servers",
                 other.name
             ));

@@ -362,9 +362,14 @@ mod tests {
 
     #[test]
     fn file_in_format_1_is_read_whole() {
-        let bytes = include_bytes!("../../../../tests/fixtures/apps-1/clusters.json");
-        let clusters: Clusters = FORMAT.decode(bytes).unwrap();
-        let value = |bytes: &[u8]| serde_json::from_slice::<serde_json::Value>(bytes).unwrap();
-        assert_eq!(value(&FORMAT.encode(&clusters).unwrap())["Clusters"], value(bytes)["Clusters"]);
+        let files: [&[u8]; 2] = [
+            include_bytes!("../../../../tests/fixtures/apps-1/clusters.json"),
+            include_bytes!("../../../../tests/fixtures/clusters-1/clusters.json"),
+        ];
+        for bytes in files {
+            let clusters: Clusters = FORMAT.decode(bytes).unwrap();
+            let value = |bytes: &[u8]| serde_json::from_slice::<serde_json::Value>(bytes).unwrap();
+            assert_eq!(value(&FORMAT.encode(&clusters).unwrap())["Clusters"], value(bytes)["Clusters"]);
+        }
     }
 }

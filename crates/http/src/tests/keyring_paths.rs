@@ -120,5 +120,5 @@ async fn begin_installs_the_first_encryption_key() {
     assert_eq!((ring.primary(), ring.plain()), (&key(1), PlainText::Ending));
     subject.expect_put(&path, &body(&key(1)), 200, "").await;
     let reply = subject.put(&path, &body(&key(2))).await;
-    assert!(reply.status == 400 && reply.text().contains("`keyring -install`"), "{}", reply.text());
+    assert!(reply.status == 400 && reply.text().contains("`keyring --install`"), "{}", reply.text());
 }

@@ -100,7 +100,7 @@ impl Listeners {
         tls: &tls::SharedServerConfig,
     ) -> anyhow::Result<()> {
         for address in addresses {
-            let advice = "`ss -lntp` shows which program listens there; use another -https-port";
+            let advice = "`ss -lntp` shows which program listens there; use another --https-port";
             let bound = TcpListener::bind(address)
                 .await
                 .map_err(|error| not_bound(address.ip(), error, advice))
@@ -168,7 +168,7 @@ pub async fn bind(addresses: &[Address]) -> anyhow::Result<Listeners> {
     let mut listeners = Listeners(Vec::new());
     for address in addresses {
         let advice =
-            "`ss -lntp` shows which program listens there; use another -client address or -http-port";
+            "`ss -lntp` shows which program listens there; use another --client address or --http-port";
         let bound = match address {
             Address::Tcp(address) => {
                 let bound = TcpListener::bind(address).await.map(|listener| Listener::Tcp(listener, None));

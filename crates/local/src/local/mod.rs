@@ -129,7 +129,7 @@ impl LocalState {
             Some(data_dir) => {
                 let (store, loaded) = Store::open(data_dir)
                     .with_context(|| format!("cannot use the data directory {}", data_dir.display()))
-                    .hint("set -data-dir to a directory that the agent can write to")?;
+                    .hint("set --data-dir to a directory that the agent can write to")?;
                 (Some(store), loaded)
             }
             None => (None, Loaded::default()),

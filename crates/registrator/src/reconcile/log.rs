@@ -70,7 +70,7 @@ impl ProblemLog {
     pub(super) fn takeovers(&mut self, service_ids: BTreeSet<String>) {
         for id in service_ids.difference(&self.takeovers) {
             tracing::warn!(
-                "another registrator has taken over {id}; to run two registrators, give one of them a different -hostname"
+                "another registrator has taken over {id}; to run two registrators, give one of them a different --hostname"
             );
         }
         self.takeovers = service_ids;

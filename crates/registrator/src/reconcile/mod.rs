@@ -151,7 +151,7 @@ impl Reconciler {
         {
             tracing::warn!(
                 "services are registered at the agent's address {address}, which only this machine can reach; use \
-                 -ip to set another address"
+                 --ip to set another address"
             );
         }
         self.rules.machine_address = found;

@@ -34,7 +34,7 @@ impl Rivals {
             if owner_of(registered, id) == Some(owner) && self.owners.insert(owner.clone()) {
                 tracing::warn!(
                     "another registrator with the hostname {hostname} uses this agent, and has registered {id}; its \
-                     services are left alone. Give one of the two a different -hostname"
+                     services are left alone. Give one of the two a different --hostname"
                 );
             }
         }

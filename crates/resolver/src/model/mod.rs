@@ -150,12 +150,12 @@ impl ModeError {
         match self {
             Self::Version { .. } => "omit --mode: then the best mode for this version is used",
             Self::Port { .. } => {
-                "start the agent with `-dns-port 53` and add --dns-port 53 here; for units, use `corediscover units \
+                "start the agent with `--dns-port 53` and add --dns-port 53 here; for units, use `corediscover units \
                  --dns-port 53`"
             }
             Self::NoStub(_) => {
                 "upgrade to systemd 231, or use `--mode plain --dns-port 53`. In that mode the agent receives all \
-                 DNS queries, so start it with `-dns-port 53` and a `-recursor`"
+                 DNS queries, so start it with `--dns-port 53` and a `--recursor`"
             }
         }
     }

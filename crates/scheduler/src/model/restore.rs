@@ -141,7 +141,7 @@ fn submission(current: &Schedule, saved: &Schedule, unit: &Unit) -> Result<Submi
         return Err("it is signed for another cluster; submit it from its file".to_owned());
     }
     if current.placements.contains_key(name) {
-        return Err("its earlier copy has not stopped yet; try again later with -only-units".to_owned());
+        return Err("its earlier copy has not stopped yet; try again later with --only-units".to_owned());
     }
     if let Some((_, transfer)) = saved.transfer_of(name) {
         return Err(format!(

@@ -115,7 +115,7 @@ impl Block {
         if destination.is_none() && !is_preview {
             return Err(fault(
                 format!("{source}: missing destination"),
-                "use -template IN:OUT, or -dry to print the result",
+                "use --template IN:OUT, or --dry to print the result",
             ));
         }
         let is_tera = Path::new(&self.source).extension().is_some_and(|ending| ending == TERA_ENDING);

@@ -46,7 +46,7 @@ impl PreparedRenderer {
         }
         settings.skips_mistakes = is_start && !settings.once && !draft.parse_only;
         if settings.templates.is_empty() && !settings.once && draft.exec.enabled_line().is_none() {
-            tracing::warn!("no templates are configured: add one with -template or -config");
+            tracing::warn!("no templates are configured: add one with --template or --config");
         }
         let variables = settings.variables.clone();
         let client = (options.connect)(draft.agent.connection()?)?;

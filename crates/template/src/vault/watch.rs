@@ -41,7 +41,7 @@ impl SecretWatch {
     /// Returns the body of Vault's response.
     pub(crate) async fn fetch(&mut self) -> anyhow::Result<Vec<u8>> {
         if self.vault.settings.address.is_empty() {
-            return Err(fault("Vault is not configured", "set VAULT_ADDR, -vault-addr or vault.address"));
+            return Err(fault("Vault is not configured", "set VAULT_ADDR, --vault-addr or vault.address"));
         }
         let now = jiff::Timestamp::now().as_second().unsigned_abs();
         if let Some((pair, delay)) = Box::pin(self.reusable_certificate(now)).await {

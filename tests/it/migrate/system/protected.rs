@@ -101,7 +101,7 @@ fn consul_with_acls_tls_and_dnsmasq_moves_without_a_failed_lookup_or_a_lost_writ
     let network = Network::new(0, 0);
     let _inside = network.enter();
     let certificates = tempfile::tempdir().unwrap();
-    let create = "corediscover tls ca create && corediscover tls cert create -server";
+    let create = "corediscover tls ca create && corediscover tls cert create --server";
     assert!(shell(certificates.path(), create).output().unwrap().status.success());
     let (mut hosts, mut spares) = (start_consul(certificates.path()), start_spares(certificates.path()));
     let (new, addresses) = (&spares[0], hosts.each_ref().map(|host| host.address));

@@ -45,11 +45,11 @@ fn doctor_names_missing_mismatched_foreign_and_expiring_certificates() {
     let other = Authority::new();
     install(&other.sign("-server"), &files);
     reports("error: the configured CA does not accept");
-    install(&issued(&ca, "-1d", "cert create -server"), &files);
+    install(&issued(&ca, "-1d", "cert create --server"), &files);
     reports("warning: the agent still uses the previous version of ");
-    install(&issued(&ca, "-360d", "cert create -server"), &files);
+    install(&issued(&ca, "-360d", "cert create --server"), &files);
     reports(&format!("warning: the certificate {} expires in ", files[0].display()));
-    install(&issued(&ca, "-400d", "cert create -server"), &files);
+    install(&issued(&ca, "-400d", "cert create --server"), &files);
     reports(&format!("error: the certificate {} expired ", files[0].display()));
     assert_eq!(server.command(&["reload"]).0, 0);
     install(&ca.sign("-server"), &files);
@@ -89,7 +89,7 @@ fn spare_with_a_client_certificate_is_named_and_promoted_only_after_a_reload() {
     host.reports(
         &spare,
         "",
-        &["is a client certificate", "but this machine may replace a server", "create -server"],
+        &["is a client certificate", "but this machine may replace a server", "create --server"],
     );
     host.reports(
         &first,

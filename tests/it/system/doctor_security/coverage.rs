@@ -14,7 +14,7 @@ fn commands_do_not_mistake_a_missing_permission_for_the_state_of_the_cluster() {
         &[
             "not applicable: etcd",
             "hint: a token is needed: ",
-            "on a member of a secured cluster, or pass -token-file",
+            "on a member of a secured cluster, or pass --token-file",
         ],
     );
     let skipped =

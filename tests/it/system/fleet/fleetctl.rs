@@ -28,7 +28,7 @@ fn unit_runs_on_the_named_host_and_commands_find_it_quietly() {
                 [X-Fleet]\nMachineMetadata=hostname=%i\n";
     write_atomic(&file, text.as_bytes(), 0o644).unwrap();
     let (code, _, stderr) = user.on(&machines, &["submit", file.to_str().unwrap()]);
-    assert!(code == 0 && stderr.contains("WARNING: pin@.service: line 5: "), "{stderr}");
+    assert!(code == 0 && stderr.contains("warning: pin@.service: line 5: "), "{stderr}");
     for (line, expected) in [
         ("start pin@bravo", "launched"),
         ("ssh pin@bravo hostname", "bravo\n"),

@@ -112,7 +112,7 @@ fn documented_steps_secure_a_running_cluster_and_open_it_again() {
     expect(&site, &report, 1, "no audit is running");
 
     // An earlier run was interrupted after it had given one machine the key.
-    site.ssh(1, &["corediscover keygen | corediscover keyring -begin -"]);
+    site.ssh(1, &["corediscover keygen | corediscover keyring --begin -"]);
     expect(&site, &start, 0, "copy the cluster key from web-2 to web-1, db");
     expect(&site, &report, 0, "recorded no request");
     assert_eq!(site.run_shell_on(2, WRITE).1, "200");
@@ -127,9 +127,9 @@ fn documented_steps_secure_a_running_cluster_and_open_it_again() {
     assert!(output.contains("these earlier requests") && !output.contains("without a token"), "{output}");
     assert_eq!(site.run_shell_on(2, WRITE).1, "403");
     assert_eq!(site.run_shell_on(2, &format!("{WRITE} -H 'X-Consul-Token: {token}'")).1, "200");
-    let old_key = site.ssh(0, &["corediscover keyring -print"]);
+    let old_key = site.ssh(0, &["corediscover keyring --print"]);
     site.ssh(0, &[output.lines().find(|line| line.contains("keygen")).unwrap()]);
-    assert!(!site.ssh(0, &["corediscover keyring -list"]).contains(old_key.trim()));
+    assert!(!site.ssh(0, &["corediscover keyring --list"]).contains(old_key.trim()));
 
     assert!(!expect(&site, &undo, 0, "Secure mode is off.").contains("restart"));
     assert_eq!(site.run_shell_on(2, WRITE).1, "200");

@@ -169,7 +169,7 @@ fn replaces_directive_warns_and_leaves_both_units_running() {
     site.run_ok(&["start", &site.unit("old.service", SLEEPS)]);
     let new = site.unit("new.service", &format!("{SLEEPS}[X-Fleet]\nReplaces=old.service\n"));
     let (code, _, stderr) = site.fleet(&["start", &new]);
-    let warning = "WARNING: new.service: Replaces= has no effect, so old.service keeps running. \
+    let warning = "warning: new.service: Replaces= has no effect, so old.service keeps running. \
                    To stop it, run `corediscover fleet stop old.service`";
     assert!(code == 0 && stderr.contains(warning), "{stderr}");
     let units = site.run_ok(&["list-units", "--no-legend", "--fields", "unit,active"]);

@@ -43,7 +43,7 @@ fn wan_settings_are_checked_kept_inherited_and_uninstalled() {
     assert!(up("a --no-encrypt --retry-join-wan 127.0.0.2", 1).contains("omit --no-encrypt"));
     up("a --key-file key", 0);
     assert_eq!(site.ssh(0, &["/opt/bin/corediscover", "keyring", "-print"]), KEY);
-    assert!(up("a --key-file other", 1).contains("keyring -use @FILE"));
+    assert!(up("a --key-file other", 1).contains("keyring --use @FILE"));
     assert!(up("a --advertise-wan interface:missing", 1).contains("not in effect on a"));
     assert_eq!(site.machines[0].read(FILE), "");
     assert!(up("a --translate-wan-addrs", 0).contains("a: restarted with the new WAN settings"));

@@ -349,7 +349,7 @@ impl Settings {
 
 fn check_node_name(node_name: &str, warnings: &mut Vec<String>) -> anyhow::Result<()> {
     if node_name.trim().is_empty() {
-        return Err(fault("node_name cannot be empty", "set a name with -node"));
+        return Err(fault("node_name cannot be empty", "set a name with --node"));
     }
     if let Some(reason) = node_name.split('.').find_map(hidden_from_dns) {
         warnings.push(format!("Node name {node_name:?} will not be discoverable via DNS due to {reason}"));
@@ -371,7 +371,7 @@ fn resolve_data_dir(given: Option<PathBuf>, dev: bool) -> anyhow::Result<Option<
         Some(dir) => Ok(Some(dir)),
         None => Err(advise(
             MissingDataDir.into(),
-            "set `data_dir` in a configuration file; `agent` also accepts -data-dir, or -dev for testing",
+            "set `data_dir` in a configuration file; `agent` also accepts --data-dir, or --dev for testing",
         )),
     }
 }
@@ -470,7 +470,7 @@ fn log_level(text: Option<&str>, dev: bool) -> anyhow::Result<String> {
         "err" => Ok("error".to_owned()),
         _ => Err(fault(
             format!("Invalid log level: {level}. Valid log levels are: [TRACE DEBUG INFO WARN ERROR]"),
-            "for example `-log-level debug`",
+            "for example `--log-level debug`",
         )),
     }
 }

@@ -44,8 +44,8 @@ pub(super) fn is_named(
 ) -> anyhow::Result<bool> {
     if server.is_some() {
         return Err(fault(
-            "-server and -server-at cannot be used together",
-            "remove one of the two flags; with -server-at, all machines can use the same flags",
+            "--server and --server-at cannot be used together",
+            "remove one of the two flags; with --server-at, all machines can use the same flags",
         ));
     }
     let own: Vec<IpAddr> = interfaces::addresses()?.into_iter().map(|(_, address)| address).collect();
@@ -71,13 +71,13 @@ pub(super) fn is_named(
         if is_new {
             return Err(fault(
                 format!(
-                    "-server-at {name}: cannot resolve this name to check whether it is this machine: {error}"
+                    "--server-at {name}: cannot resolve this name to check whether it is this machine: {error}"
                 ),
                 "correct the name, or start the agent again once DNS works (the systemd unit retries automatically)",
             ));
         }
         warnings.push(format!(
-            "-server-at {name}: cannot resolve this name; assuming that it is another machine: {error}"
+            "--server-at {name}: cannot resolve this name; assuming that it is another machine: {error}"
         ));
     }
     Ok(found)
@@ -105,16 +105,16 @@ pub(super) fn bootstrap_settings(
         bail!("'bootstrap_expect > 0' not allowed in dev mode");
     }
     if expect > 0 && !server {
-        return Err(fault("'bootstrap_expect > 0' requires 'server = true'", "add -server"));
+        return Err(fault("'bootstrap_expect > 0' requires 'server = true'", "add --server"));
     }
     if bootstrap && !server {
-        return Err(fault("'bootstrap = true' requires 'server = true'", "add -server"));
+        return Err(fault("'bootstrap = true' requires 'server = true'", "add --server"));
     }
     // With one server, both settings mean the same.
     if expect > 1 && bootstrap {
         return Err(fault(
             "'bootstrap_expect > 0' and 'bootstrap = true' are mutually exclusive",
-            "remove -bootstrap, which makes this server form a cluster alone",
+            "remove --bootstrap, which makes this server form a cluster alone",
         ));
     }
     match expect {

@@ -81,7 +81,7 @@ impl SecurityTask {
             let raise = TableCommand::AclSecurity(SecurityCommand::Raise(SecurityMode::On));
             self.consensus.propose(Command::Table(raise)).await?;
             tracing::info!(
-                "all servers run with -secure, so the security mode `on` now applies to every member"
+                "all servers run with --secure, so the security mode `on` now applies to every member"
             );
         }
         let node_ids = obsolete(&self.replica.snapshot(), members);

@@ -175,6 +175,19 @@ mod tests {
     use super::{ContainerFile, UnitName};
 
     #[test]
+    fn only_our_own_directories_get_a_label() {
+        let binds =
+            |paths: [&str; 5]| Some(paths.map(|bind| bind.replace('~', super::DATA_DIRECTORY)).to_vec());
+        let mut file = ContainerFile::default();
+        file.host().binds = binds(["~/a:/a", "~/b:/b:ro", "~/c:/c:Z,rw", "~-other:/d:rw", "/home:/e:rw"]);
+        file.label_data();
+        assert_eq!(
+            file.host().binds,
+            binds(["~/a:/a:z", "~/b:/b:ro,z", "~/c:/c:Z,rw", "~-other:/d:rw", "/home:/e:rw"])
+        );
+    }
+
+    #[test]
     fn only_the_templates_of_swarm_are_replaced() {
         let mut file = ContainerFile::default();
         file.create.env = Some(vec!["A={{.Node.Hostname}}/{{ .Task.Slot }} {{.Name}} {{ {{x".to_owned()]);

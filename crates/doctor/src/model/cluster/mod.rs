@@ -245,7 +245,7 @@ fn lacks_token(symptom: String, place: &Place) -> Finding {
     Finding::warning(
         symptom,
         "the token of this command does not have `node` read for all machines and `operator` read",
-        format!("{} doctor -token-file FILE # with a token that has both", place.program),
+        format!("{} doctor --token-file FILE # with a token that has both", place.program),
     )
 }
 

@@ -146,6 +146,6 @@ impl Run<'_> {
 }
 
 /// Shell command that replaces the cluster key. `echo` is built into the shell, so no key is on a command line.
-const ROTATE: &str = "old=$(corediscover keyring -print) && new=$(corediscover keygen) && \
-    echo \"$new\" | corediscover keyring -install - && echo \"$new\" | corediscover keyring -use - && \
-    echo \"$old\" | corediscover keyring -remove -";
+const ROTATE: &str = "old=$(corediscover keyring --print) && new=$(corediscover keygen) && \
+    echo \"$new\" | corediscover keyring --install - && echo \"$new\" | corediscover keyring --use - && \
+    echo \"$old\" | corediscover keyring --remove -";

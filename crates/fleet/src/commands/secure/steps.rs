@@ -81,7 +81,7 @@ impl Run<'_> {
         self.on(&[number], |_, machine| machine.restart_agent(wait))?;
         self.until(|machine| {
             let is_back = |peer: &Peer| peer.name == node && peer.status == "alive" && !peer.runs_secure();
-            ensure!(machine.peers()?.iter().any(is_back), "{node} has not rejoined without -secure");
+            ensure!(machine.peers()?.iter().any(is_back), "{node} has not rejoined without --secure");
             let status = machine.permitted_status()?;
             ensure!(
                 status["leader"].as_str().is_some_and(|leader| !leader.is_empty()),

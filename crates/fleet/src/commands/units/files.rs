@@ -109,7 +109,7 @@ pub(super) fn note_warnings(units: &[RequestedUnit], output: &mut dyn Console) {
     }
     for (name, text) in files {
         for warning in warnings(text) {
-            output.note(&format!("WARNING: {name}: {warning}"));
+            output.note(&format!("warning: {name}: {warning}"));
         }
     }
 }

@@ -54,7 +54,7 @@ pub(super) fn start(
     for unit in wanted.iter().filter(|unit| !unit.asks.replaces.is_empty()) {
         let (name, others) = (&unit.name, unit.asks.replaces.join(" "));
         output.note(&format!(
-            "WARNING: {name}: Replaces= has no effect, so {others} keeps running. To stop it, run \
+            "warning: {name}: Replaces= has no effect, so {others} keeps running. To stop it, run \
              `corediscover fleet stop {others}`"
         ));
     }
@@ -66,13 +66,13 @@ pub(super) fn start(
         ];
         for (key, _) in ignored.into_iter().filter(|(_, is_set)| *is_set) {
             output.note(&format!(
-                "WARNING: {}: {key}= has no effect without `corediscover fleet up --scheduler`",
+                "warning: {}: {key}= has no effect without `corediscover fleet up --scheduler`",
                 unit.name
             ));
         }
         if unit.asks.pinned {
             output.note(&format!(
-                "WARNING: {}: without `corediscover fleet up --scheduler`, Pinned= holds only until the unit is \
+                "warning: {}: without `corediscover fleet up --scheduler`, Pinned= holds only until the unit is \
                  destroyed or its machine is left out of the list. MachineID= holds in those cases too",
                 unit.name
             ));
@@ -80,7 +80,7 @@ pub(super) fn start(
         for (machine, why) in misfits(&fleet.known(), unit) {
             let name = &unit.name;
             output.note(&format!(
-                "WARNING: {name} stays on {machine}, which does not meet the requirements of its new file: {why}. \
+                "warning: {name} stays on {machine}, which does not meet the requirements of its new file: {why}. \
                  To move it, run `corediscover fleet destroy {name}` and start its file again"
             ));
         }

@@ -129,7 +129,7 @@ impl Federation {
             format!("federated datacenters: {}", names.join(", "))
         } else {
             "no other datacenter has joined yet, and the servers keep trying. Each datacenter needs --retry-join-wan, \
-             its own --datacenter and the same key: save the output of `sudo corediscover keyring -print` from a \
+             its own --datacenter and the same key: save the output of `sudo corediscover keyring --print` from a \
              member, and pass it with --key-file".to_owned()
         });
         output.note(&format!("note: {FIREWALL_HINT}"));

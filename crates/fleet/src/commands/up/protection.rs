@@ -112,7 +112,7 @@ pub(super) fn with_given_key(
         (Some(_), Some(_)) => Err(fault(
             "nothing was changed: this cluster already exists, and its key differs from the one in --key-file",
             "omit --key-file, or change the key without downtime: copy the file to a member, and run `sudo corediscover \
-             keyring -install @FILE` and `sudo corediscover keyring -use @FILE` there",
+             keyring --install @FILE` and `sudo corediscover keyring --use @FILE` there",
         )),
         (None, Some(_)) => Err(fault(
             "nothing was changed: --key-file does not apply, because this cluster does not use a key",

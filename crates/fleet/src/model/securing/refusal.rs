@@ -30,7 +30,7 @@ pub enum Refusal {
     )]
     Failed(String),
     #[error(
-        "these members are down and run with -secure, which keeps the cluster secured: {0}. Start them and add them \
+        "these members are down and run with --secure, which keeps the cluster secured: {0}. Start them and add them \
          to the list, or remove each with `corediscover force-leave NAME`"
     )]
     FailedSecure(String),

@@ -104,7 +104,7 @@ pub(crate) async fn remove(api: &Api, request: &Request) -> Result<ApiResponse, 
     if !names.is_empty() && !request.query.has("force") {
         return Err(HttpError::Internal(format!(
             "{} has none of the remaining keys and would be unable to rejoin. Start that server before you \
-             remove the key, or use -force",
+             remove the key, or use --force",
             names.join(", ")
         )));
     }
@@ -138,7 +138,7 @@ pub(crate) async fn begin(api: &Api, request: &Request) -> Result<ApiResponse, H
         Some(ring) if ring.get(key.id()).is_some() => return Ok(ApiResponse::empty()),
         Some(_) => {
             return Err(HttpError::invalid(
-                "this agent already has a different encryption key: install the new one, then use it (`keyring -install`, `-use`)",
+                "this agent already has a different encryption key: install the new one, then use it (`keyring --install`, `--use`)",
             ));
         }
         None => {}

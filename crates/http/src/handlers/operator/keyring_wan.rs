@@ -11,7 +11,7 @@ use crate::api::Api;
 use crate::message::error::HttpError;
 use crate::message::request::Request;
 
-const SKIP_ADVICE: &str = "No keyring was changed. Use -force to skip that datacenter";
+const SKIP_ADVICE: &str = "No keyring was changed. Use --force to skip that datacenter";
 
 async fn send(api: &Api, request: &Request, method: &str, datacenter: &str) -> Result<Bytes, HttpError> {
     api.send_expecting_success(datacenter, api.outgoing(method, PATH, request)?).await
@@ -45,8 +45,8 @@ async fn pools(api: &Api, request: &Request) -> Vec<(String, Result<Vec<Pool>, H
 /// Appends the other datacenters' LAN pools, and counts their servers in the WAN pool.
 pub(super) async fn add_pools(api: &Api, request: &Request, all: &mut Vec<Pool>) -> Result<(), HttpError> {
     for (name, found) in pools(api, request).await {
-        for pool in
-            found.map_err(|error| failure(&name, &error, "Use -local-only to list this datacenter's keys"))?
+        for pool in found
+            .map_err(|error| failure(&name, &error, "Use --local-only to list this datacenter's keys"))?
         {
             let Some(wan) = all.iter_mut().find(|known| known.wan && pool.wan) else {
                 all.push(pool);

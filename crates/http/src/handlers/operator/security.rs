@@ -45,7 +45,7 @@ pub(crate) async fn set(api: &Api, request: &Request) -> Result<ApiResponse, Htt
         require_permanent_management(&request.caller)?;
         let flagged = names(api, |member| member.tags.get(TAG_SECURE).is_some());
         let obstacle = flagged
-            .map(|names| format!("these members run with -secure: {names}. Restart them without it first"));
+            .map(|names| format!("these members run with --secure: {names}. Restart them without it first"));
         (SecurityCommand::Lower(mode), obstacle)
     };
     let conflict = |reason: &str| {
@@ -100,7 +100,7 @@ pub(crate) fn require_permanent_management(caller: &Caller) -> Result<(), HttpEr
 fn obstacle_to_raising(api: &Api, mode: SecurityMode) -> Option<String> {
     if api.settings.data_dir.is_none() {
         return Some(
-            "this agent has no data directory for root's token. Use an agent without -dev".to_owned(),
+            "this agent has no data directory for root's token. Use an agent without --dev".to_owned(),
         );
     }
     if let Some(names) = names(api, |member| protocol::of_tags(&member.tags) < SecurityMode::PROTOCOL) {
@@ -117,7 +117,7 @@ fn obstacle_to_raising(api: &Api, mode: SecurityMode) -> Option<String> {
     names(api, |member| mode == SecurityMode::On && is_open(member)).map(|names| {
         format!(
             "these members do not require a cluster key: {names}. Run `corediscover fleet secure`, or install a \
-             key with `corediscover keyring -begin`"
+             key with `corediscover keyring --begin`"
         )
     })
 }

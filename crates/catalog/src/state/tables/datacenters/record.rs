@@ -56,14 +56,14 @@ pub enum Refusal {
 impl Refusal {
     pub fn hint(&self) -> String {
         match self {
-            Self::SameName(_) => "form one of the clusters again with another -datacenter".to_owned(),
+            Self::SameName(_) => "form one of the clusters again with another --datacenter".to_owned(),
             Self::NameTaken { name, holder } => format!(
                 "if the new cluster replaces a lost {name}, restore the snapshot into it first, and then run \
-                 `corediscover force-leave -wan {name}` in {holder}. If both clusters are in use, form the new one \
-                 with another -datacenter"
+                 `corediscover force-leave --wan {name}` in {holder}. If both clusters are in use, form the new one \
+                 with another --datacenter"
             ),
             Self::TooMany(_) => {
-                "remove an unused datacenter with `corediscover force-leave -wan NAME`".to_owned()
+                "remove an unused datacenter with `corediscover force-leave --wan NAME`".to_owned()
             }
             Self::TooLarge(name) => {
                 format!("check the servers with `corediscover operator raft list-peers` in {name}")
