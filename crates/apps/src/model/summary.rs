@@ -166,7 +166,8 @@ fn state(overview: &Overview, unit: &str, node: Option<&str>) -> (&'static str, 
     };
     let copy = node.and_then(|node| overview.units.get(unit)?.copies.get(node));
     match progress(overview, unit, node, true) {
-        _ if !is_launched => match stop_progress(overview, unit) {
+        // A stopped replica that could not start again is shown with that problem, which also raises an alarm.
+        Progress::Done | Progress::Waiting(_) if !is_launched => match stop_progress(overview, unit) {
             Progress::Done if node.is_some_and(|node| !is_online(overview, node)) => {
                 ("stopped", "the machine sends no heartbeats".to_owned())
             }

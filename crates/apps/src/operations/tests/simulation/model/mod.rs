@@ -21,7 +21,6 @@ use self::steps::{Action, DATABASES, File, Node, PATH, Step, VOLUME};
 use super::container::State;
 use super::world::NODES;
 use super::{APPLICATION, Command, Fault, MoveKind, Run, Terminal, TestCluster};
-use crate::model::stopping::is_stopped;
 
 /// Long enough for all units to start or stop.
 const SETTLING_TIME: Duration = Duration::from_secs(20);
@@ -227,16 +226,9 @@ impl Operator {
         };
         let rows = self.cluster.ps();
         let unwell = rows.iter().filter(|row| !row.ends_with("healthy") && !row.ends_with("stopped")).count();
-        let overview = self.cluster.overview();
-        // A stopped database still has an alarm while the machine with its data is lost.
-        let is_about_stopped = |message: &str| {
-            message.split_once(" waits for host-").is_some_and(|(unit, _)| is_stopped(&overview, unit))
-        };
-        let mut alarms = overview.alarms.clone();
+        let mut alarms = self.cluster.overview().alarms;
         alarms.retain(|alarm| {
-            !alarm.may_be_intended()
-                && alarm.message.contains(&format!("app.{APPLICATION}."))
-                && !is_about_stopped(&alarm.message)
+            !alarm.may_be_intended() && alarm.message.contains(&format!("app.{APPLICATION}."))
         });
         assert!(troubled <= unwell, "`app ps` hides a problem: {rows:?}");
         assert_eq!(alarms.is_empty(), unwell == 0, "`app ps` and the alarms disagree: {rows:?} {alarms:?}");
