@@ -110,7 +110,7 @@ impl Selection {
         let mut selection = Self { flags, implied: None };
         if !selection.has_selection() && HOST_COMMANDS.contains(&name) && is_given("hosts") {
             let hosts = matches.get_raw("hosts").into_iter().flatten().map(|host| host.to_string_lossy());
-            selection.flags.insert(0, Flag::new(MACHINES, Vec::from_iter(hosts).join(",")));
+            selection.flags.insert(0, Flag::new(MACHINES, hosts.collect::<Vec<_>>().join(",")));
         }
         // Other commands have flags with some of these names, which mean something else.
         let is_remote = root.subcommand_name().is_some_and(|name| WORKSTATION_COMMANDS.contains(&name));

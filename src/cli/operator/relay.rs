@@ -12,7 +12,7 @@ use crate::cli::connection::LocalConnectionArgs;
 pub(super) enum Command {
     /// Forward the requests on standard input to the agent.
     #[command(hide = true)]
-    RelayAgent(LocalConnectionArgs),
+    RelayAgent(Box<LocalConnectionArgs>),
     /// Forward the connections on standard input to a port of a container.
     #[command(hide = true)]
     RelayPort {

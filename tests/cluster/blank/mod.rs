@@ -89,6 +89,7 @@ fn two_commands_serve_https_and_a_colleague_replaces_a_lost_machine() {
         machine.run(&["getent", "hosts", MIRROR]);
     }
     assert!(!one.shell("iptables-save").contains("10.10.0.5"));
+    assert_has(&founder.run("corediscover fleet up --acme-domain other.test"), "other.test");
     founder.run("corediscover app exec db sh -c 'echo 1 >/data/count'; corediscover fleet grace 10s");
 
     // The colleague knows only the machine that will be lost.

@@ -49,7 +49,9 @@ fn import_image(project: &Project, machines: &[Machine]) {
         tar -C root -cf image.tar .",
     );
     let tar = std::fs::read(project.workstation.home.path().join("image.tar")).unwrap();
-    machines.iter().for_each(|machine| machine.image(IMAGE, &tar, &[]));
+    for machine in machines {
+        machine.image(IMAGE, &tar, &[]);
+    }
 }
 
 /// A running `app forward`.
@@ -97,7 +99,7 @@ impl Forward {
         let (socket, mut received) = (self.connect(), Vec::new());
         std::thread::scope(|scope| {
             scope.spawn(|| {
-                (&socket).write_all(&sent).and_then(|()| socket.shutdown(Shutdown::Write)).unwrap()
+                (&socket).write_all(&sent).and_then(|()| socket.shutdown(Shutdown::Write)).unwrap();
             });
             (&socket).read_to_end(&mut received).unwrap();
         });

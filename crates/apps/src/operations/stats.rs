@@ -58,7 +58,7 @@ pub fn run(
         match session.machine(overview, node) {
             // A replica can move to any machine while the command runs.
             Some(machine) if has_units || options.refresh != Refresh::Once => {
-                sources.push(Source { node, machine })
+                sources.push(Source { node, machine });
             }
             None if has_units && is_online(overview, node) => {
                 missing.push(format!(
@@ -67,7 +67,7 @@ pub fn run(
                 code = EXIT_FAILED;
             }
             None if has_units => {
-                missing.push(format!("note: the replicas on {node} are missing, because it is down"))
+                missing.push(format!("note: the replicas on {node} are missing, because it is down"));
             }
             _ => {}
         }
@@ -79,7 +79,7 @@ pub fn run(
             match result {
                 Ok(found) => rows.extend(found),
                 Err(error) => {
-                    failures.push(format!("warning: the replicas on {node} are missing: {}", causes(&error)))
+                    failures.push(format!("warning: the replicas on {node} are missing: {}", causes(&error)));
                 }
             }
         }

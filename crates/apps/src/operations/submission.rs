@@ -158,7 +158,7 @@ impl Signed {
             }
             Order::Restart(name) => changes.push(Change::Restart { name: name.clone() }),
             Order::Suspend(name) => {
-                changes.push(Change::SetState { name: name.clone(), desired: Phase::Loaded })
+                changes.push(Change::SetState { name: name.clone(), desired: Phase::Loaded });
             }
             Order::Resume(name) if is_stopped(overview, name) => changes.extend([
                 // Otherwise a container that had finished would not run again.

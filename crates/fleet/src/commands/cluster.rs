@@ -37,7 +37,7 @@ pub fn list(json: bool, output: &mut dyn Console) -> anyhow::Result<u8> {
     } else {
         let line = |row: &Row<'_>| [row.name.to_owned(), row.machines.join(", ")];
         let titles = ["NAME", "MACHINES"].map(str::to_owned);
-        output.data(&lay_out(&Vec::from_iter(std::iter::once(titles).chain(rows.iter().map(line)))))?;
+        output.data(&lay_out(&std::iter::once(titles).chain(rows.iter().map(line)).collect::<Vec<_>>()))?;
     }
     Ok(EXIT_SUCCESS)
 }

@@ -56,10 +56,6 @@ impl<'a> Session<'a> {
 
     /// Also connects to the working machines of the cluster that are not listed.
     pub fn reach_all(&mut self, overview: &Overview, output: &mut dyn Console) -> anyhow::Result<()> {
-        if !self.fleet.failed.is_empty() {
-            // The list may have the missing machines under other names, and each attempt costs a timeout.
-            return Ok(());
-        }
         let online = overview.machines.keys().filter(|node| is_online(overview, node));
         let missing: Vec<String> =
             online.filter(|node| self.machine(overview, node).is_none()).cloned().collect();

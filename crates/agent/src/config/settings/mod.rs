@@ -264,11 +264,7 @@ impl Settings {
         if fragment.node_meta.len() > NODE_META_PAIRS_MAX {
             bail!("node_meta cannot contain more than {NODE_META_PAIRS_MAX} key/value pairs");
         }
-        let node_name = match fragment.node_name {
-            Some(name) => name,
-            None => default_name(data_dir.as_deref(), hostname, &mut warnings)?,
-        };
-        check_node_name(&node_name, &mut warnings)?;
+        let node_name = node_name(fragment.node_name, data_dir.as_deref(), hostname, &mut warnings)?;
         let domain = zone(fragment.domain.as_deref().unwrap_or("consul"))?;
         let alt_domain =
             fragment.alt_domain.as_deref().filter(|text| !text.is_empty()).map(zone).transpose()?;
@@ -345,6 +341,16 @@ impl Settings {
             ignored_protection,
         })
     }
+}
+
+fn node_name(
+    given: Option<String>,
+    data_dir: Option<&std::path::Path>,
+    hostname: &str,
+    warnings: &mut Vec<String>,
+) -> anyhow::Result<String> {
+    let name = given.map_or_else(|| default_name(data_dir, hostname, warnings), Ok)?;
+    check_node_name(&name, warnings).map(|()| name)
 }
 
 fn check_node_name(node_name: &str, warnings: &mut Vec<String>) -> anyhow::Result<()> {

@@ -48,7 +48,7 @@ fn workspace() -> TempDir {
     for file in ["into/old", "outside/secret"] {
         let path = root.path().join(file);
         fs::create_dir(path.parent().unwrap()).unwrap();
-        fs::write(path, "old").unwrap();
+        corediscover_host::files::write_atomic(&path, b"old", 0o644).unwrap();
     }
     root
 }

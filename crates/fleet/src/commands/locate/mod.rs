@@ -151,7 +151,7 @@ pub(super) fn add_unlisted(
         .iter()
         .filter(|(node, view)| is_online(&overview, node) && !is_connected(&view.machine_id));
     let missing: Vec<String> = missing.map(|(node, _)| node.clone()).collect();
-    connect_nodes(fleet, options, &overview, &Vec::from_iter(missing.iter().map(String::as_str)), output)
+    connect_nodes(fleet, options, &overview, &missing.iter().map(String::as_str).collect::<Vec<_>>(), output)
 }
 
 /// Adds the machines that have one of `units`, or whose name, address or ID is in `hosts`.

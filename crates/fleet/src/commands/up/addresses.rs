@@ -103,14 +103,14 @@ impl AddressTest<'_> {
                 "stop that program, which `ss -lntup` shows there, and run the command again",
             ))
         };
-        on_all(&Vec::from_iter(machines.iter().enumerate()), listen, |_, _| {}).into_iter().collect()
+        on_all(&machines.iter().enumerate().collect::<Vec<_>>(), listen, |_, _| {}).into_iter().collect()
     }
 
     /// Tests the preferred addresses, and then all addresses of the machines for which that has failed.
     fn connect(&self, machines: &[Participant], programs: &[Option<&str>]) -> anyhow::Result<Vec<Finding>> {
         let numbers = || 0..machines.len();
         let mut findings =
-            self.attempt(&Vec::from_iter(numbers().flat_map(|to| attempts(machines, to, 1))), programs)?;
+            self.attempt(&numbers().flat_map(|to| attempts(machines, to, 1)).collect::<Vec<_>>(), programs)?;
         let failed: Vec<usize> = numbers()
             .filter(|to| matches!(verdict(machines, *to, &findings), Verdict::Unreachable(_)))
             .collect();
@@ -135,7 +135,7 @@ impl AddressTest<'_> {
                 .map(|(attempt, outcome)| Finding { attempt, outcome })
                 .collect())
         };
-        let results = on_all(&Vec::from_iter(0..programs.len()), connect, |_, _| {});
+        let results = on_all(&(0..programs.len()).collect::<Vec<_>>(), connect, |_, _| {});
         Ok(results.into_iter().collect::<anyhow::Result<Vec<_>>>()?.concat())
     }
 

@@ -1,4 +1,4 @@
-//! The steps of `fleet up` around the installation of the binary and the units, and their reports.
+//! Installs the binary and the units for `fleet up`, and restarts the agents that have a new binary.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,29 +10,60 @@ use corediscover_host::program::own_path;
 
 use super::federation::Federation;
 use super::network::NetworkRollout;
+use super::uploads::Uploads;
 use crate::Machine;
 use crate::commands::connected::Fleet;
 use crate::commands::formed::until_formed;
 use crate::model::formation::{Expected, Facts, is_newer};
-use crate::up::InstallReport;
+use crate::up::{InstallReport, Units};
 
 /// The summary for a machine that already has its binary and units.
 pub(in crate::commands) const UNCHANGED: &str = "nothing to change";
 
-/// Lets each new proxy wait while Compose has its ports.
-pub(super) fn defer_proxies(
-    fleet: &mut Fleet,
-    facts: &[Facts],
-    wants_proxy: impl Fn(usize) -> bool,
-    output: &mut dyn Console,
-) {
-    let numbers: Vec<usize> = (0..facts.len()).filter(|at| wants_proxy(*at) && facts[*at].docker).collect();
-    fleet.on(
-        &numbers,
-        |number, machine| machine.defer_proxy(!facts[number].has_proxy()),
-        Clone::clone,
-        output,
-    );
+pub(super) struct Installation<'a> {
+    pub(super) facts: &'a [Facts],
+    pub(super) uploads: &'a Uploads<'a>,
+    pub(super) units: &'a [Units],
+    pub(super) federation: &'a Federation,
+    /// Whether each machine is to get the proxy, unless it has one.
+    pub(super) wants_proxy: &'a [bool],
+    pub(super) runs_applications: bool,
+    /// Whether a later step may change a machine, which is then not reported as unchanged.
+    pub(super) may_change_later: bool,
+}
+
+impl Installation<'_> {
+    /// Returns the index and the report of each machine on which it has succeeded.
+    pub(super) fn run(&self, fleet: &mut Fleet, output: &mut dyn Console) -> Vec<(usize, InstallReport)> {
+        let Self { facts, uploads, units, wants_proxy, .. } = self;
+        let select = |is_wanted: &dyn Fn(usize) -> bool| {
+            (0..facts.len()).filter(|at| is_wanted(*at)).collect::<Vec<_>>()
+        };
+        let with_docker = select(&|at| wants_proxy[at] && facts[at].docker);
+        fleet.on(
+            &with_docker,
+            |at, machine| machine.defer_proxy(!facts[at].has_proxy()),
+            Clone::clone,
+            output,
+        );
+        let added = select(&|at| self.runs_applications && matches!(units[at], Units::All { .. }));
+        fleet.on(&added, |at, machine| machine.coordinate_reboots(&facts[at]), Clone::clone, output);
+        let install = |at: usize, machine: &Machine| {
+            self.federation.prepare(at, machine)?;
+            // An existing proxy keeps its mode, because clients may depend on the routes by name.
+            if wants_proxy[at] && !facts[at].has_proxy() && self.runs_applications {
+                machine.restrict_proxy(uploads.keeps[at])?;
+            }
+            machine.set_up(uploads.content(at), uploads.keeps[at], &units[at], &facts[at])
+        };
+        let describe = |done: &InstallReport| {
+            Some(summary(done)).filter(|line| line != UNCHANGED || !self.may_change_later)
+        };
+        let done = fleet.on(&select(&|_| true), install, describe, output);
+        let kept = done.iter().filter(|(_, done)| done.keeps);
+        note_kept(kept.map(|(at, _)| (&fleet.machines[*at], &facts[*at])), output);
+        done
+    }
 }
 
 /// The machines on which the installation, the federation and the container network have changed nothing.
@@ -82,10 +113,7 @@ pub(super) fn restart_each(
 }
 
 /// Reports the members that kept their binary, and how to upgrade those that are not newer.
-pub(super) fn note_kept<'a>(
-    members: impl Iterator<Item = (&'a Machine, &'a Facts)>,
-    output: &mut dyn Console,
-) {
+fn note_kept<'a>(members: impl Iterator<Item = (&'a Machine, &'a Facts)>, output: &mut dyn Console) {
     let mut flags = BTreeSet::new();
     for (machine, facts) in members {
         let architecture = machine.survey.architecture.as_str();
@@ -109,7 +137,7 @@ pub(super) fn note_kept<'a>(
     }
 }
 
-pub(super) fn summary(done: &InstallReport) -> String {
+fn summary(done: &InstallReport) -> String {
     let units = match done.units {
         0 => None,
         1 => Some("1 unit".to_owned()),

@@ -14,6 +14,7 @@ mod refusal;
 mod restore;
 mod software;
 mod units;
+mod uploads;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -22,19 +23,16 @@ use anyhow::ensure;
 use corediscover_base::cluster_key::ClusterKey;
 use corediscover_base::key_ring::KeyRing;
 use corediscover_base::shell::quote;
-use corediscover_base::version::VERSION;
 use corediscover_catalog::acme::SettingsChange;
 use corediscover_host::console::{Console, EXIT_FAILED};
 use corediscover_host::hint::fault;
-use corediscover_provision::model::binary::BINARY_PATH;
-use corediscover_provision::model::in_force::FILE;
 use corediscover_provision::model::network::NetworkOptions;
 use corediscover_provision::model::wan::Wan;
 
 use self::completion::Completion;
 use self::federation::Federation;
 pub(super) use self::installation::UNCHANGED;
-use self::installation::{defer_proxies, note_kept, restart_each, summary, unchanged};
+use self::installation::{Installation, restart_each, unchanged};
 use self::network::NetworkRollout;
 pub use self::preparation::Consent;
 use self::preparation::Preparation;
@@ -42,8 +40,9 @@ use self::protection::{Protection, cluster_key, with_given_key};
 use self::refusal::{copy_next_key, refused, upgrade_first};
 use self::restore::Restore;
 use self::units::{UnitChoices, inherit, units};
+use self::uploads::Uploads;
 use super::backup;
-use super::binaries::{Binaries, Binary};
+use super::binaries::Binaries;
 use super::connected::Fleet;
 use super::formed::until_formed;
 use super::machines::MachineOptions;
@@ -51,9 +50,7 @@ use super::scheduled::setup;
 use super::{locate, remembered};
 use crate::Machine;
 use crate::model::addresses::{AddressChoice, InvalidChoice};
-use crate::model::formation::{
-    self, Expected, Facts, Part, Plan, RequestedSettings, keeps_program, token_warning,
-};
+use crate::model::formation::{self, Expected, Facts, Part, Plan, RequestedSettings};
 
 /// Options of `fleet up`. The command's help describes the flags with the same names.
 pub struct Options {
@@ -94,48 +91,20 @@ pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Con
     check_acme(&options, &facts)?;
     let has_scheduler = options.scheduler || (fleet.has_scheduler() && !machines.no_scheduler);
     let signers = has_scheduler.then(|| setup::first_signers(&fleet, machines)).transpose()?;
-    let targets = fleet.targets();
-    let plan = match formation::plan(&facts, &options.settings) {
-        Ok(plan) => plan,
-        Err(refusal) => {
-            copy_next_key(&mut fleet, &refusal, &facts, &rings, output)?;
-            upgrade_first(&mut fleet, &refusal, &facts, (machines, &targets), output);
-            return Err(refused(refusal, machines, &targets));
-        }
-    };
+    let plan = first_plan(&mut fleet, machines, &facts, &rings, &options, output)?;
     let inherited = inherit(&mut fleet, &plan, &facts, options.proxy, output)?;
     let is_new: Vec<bool> = plan.parts.iter().map(|part| part.becomes.is_some()).collect();
     let wants_proxy = |number: usize| options.proxy || (inherited.proxy && is_new[number]);
-    let keeps_own = |(number, machine): (usize, &Machine)| {
-        let is_named = binaries.of(machine).is_some_and(|binary| binary.named.is_some());
-        keeps_program(&plan, number, &facts[number], is_named, VERSION)
-    };
-    let keeps: Vec<bool> = fleet.machines.iter().enumerate().map(keeps_own).collect();
-    let receivers = || all.iter().copied().filter(|number| !keeps[*number]);
-    binaries.require(receivers().map(|number| &fleet.machines[number]))?;
-    binaries.check_used(&fleet.machines, output)?;
-    let uploads: Vec<Option<&Binary>> = fleet.machines.iter().map(|machine| binaries.of(machine)).collect();
-    let reads_file = |number: usize| uploads[number].is_some_and(|binary| binary.reads_file);
-    let supports_secure = |number: usize| uploads[number].is_some_and(|binary| binary.supports_secure);
-    let loses = |&number: &usize| {
-        (!reads_file(number) && facts[number].needs_file())
-            || (!supports_secure(number) && fleet.machines[number].survey.settings.secure == Some(false))
-    };
-    if let Some(machine) = receivers().find(loses).map(|number| &facts[number]) {
-        return Err(unsupported_settings_file(&machine.name));
-    }
-    if let Some(warning) = token_warning(&facts, |number| !keeps[number]) {
-        output.note(&warning);
-    }
-    let supports_keys = receivers().all(|number| uploads[number].is_some_and(|binary| binary.supports_keys));
+    let uploads = Uploads::choose(&binaries, &fleet, &plan, &facts, output)?;
+    let supports_keys = uploads.all(|binary| binary.supports_keys);
     let key = supports_keys.then(|| cluster_key(&plan, rings, options.encrypt || !options.no_encrypt));
     let key = with_given_key(&plan, key.transpose()?.flatten(), options.key.take())?;
     let federation = Federation::choose(options.wan.clone(), &plan, &facts, key.is_some())?;
-    federation.check_binaries(&fleet, &keeps, &uploads, output)?;
+    federation.check_binaries(&fleet, &uploads.keeps, &uploads.binaries, output)?;
     let command = machines.command_for(&options.hosts, &["secure"]);
     let protection = Protection::choose(&plan, &facts, options.secure, key, command)?;
-    protection.check(receivers().all(supports_secure), options.no_encrypt)?;
-    let to_upload: Vec<_> = all.iter().map(|number| uploads[*number].filter(|_| !keeps[*number])).collect();
+    protection.check(uploads.all(|binary| binary.supports_secure), options.no_encrypt)?;
+    let to_upload = uploads.received();
     let network = NetworkRollout::prepare(&mut fleet, options.network, &plan, |at| to_upload[at], output)?;
     let proxies: Vec<bool> = all.iter().map(|at| wants_proxy(*at) || facts[*at].has_proxy()).collect();
     let runs_applications = options.apps || inherited.only_routes;
@@ -149,14 +118,14 @@ pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Con
     };
     let firewalls = preparation.run(&mut fleet, &mut facts, output)?;
     // Only the addresses can differ from the first plan.
-    let plan =
-        formation::plan(&facts, &options.settings).map_err(|refusal| refused(refusal, machines, &targets))?;
+    let plan = formation::plan(&facts, &options.settings)
+        .map_err(|refusal| refused(refusal, machines, &fleet.targets()))?;
     for note in plan.settings.notes.iter().cloned().chain(facts.iter().flat_map(Facts::left_out)) {
         output.note(&note);
     }
     let units_for = |(number, facts): (usize, &Facts)| {
         let choices = UnitChoices {
-            reads_file: reads_file(number),
+            reads_file: uploads.binaries[number].is_some_and(|binary| binary.reads_file),
             proxy: wants_proxy(number),
             client: &inherited.client,
             protection: &protection,
@@ -166,37 +135,29 @@ pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Con
     };
     let units = facts.iter().enumerate().map(units_for).collect::<anyhow::Result<Vec<_>>>()?;
     if !options.no_snapshot
-        && let Some(member) = first_upgraded(&fleet, &facts, receivers(), &binaries)?
+        && let Some(member) = uploads.first_upgraded(&fleet, &facts)?
     {
         backup::before_upgrade(member, output)?;
     }
-    defer_proxies(&mut fleet, &facts, wants_proxy, output);
-    let added: Vec<usize> = all.iter().copied().filter(|at| runs_applications && is_new[*at]).collect();
-    fleet.on(&added, |at, machine| machine.coordinate_reboots(&facts[at]), Clone::clone, output);
     let may_change_later =
         has_scheduler || federation.restarts_agents() || all.iter().any(|at| network.changes(*at));
-    let done = fleet.on(
-        &all,
-        |number, machine| {
-            federation.prepare(number, machine)?;
-            // An existing proxy keeps its mode, because clients may depend on the routes by name.
-            let is_new_proxy = wants_proxy(number) && !facts[number].has_proxy();
-            if is_new_proxy && runs_applications {
-                machine.restrict_proxy(keeps[number])?;
-            }
-            machine.set_up(binaries.content_for(machine), keeps[number], &units[number], &facts[number])
-        },
-        |done| Some(summary(done)).filter(|line| line != UNCHANGED || !may_change_later),
-        output,
-    );
+    let wants_proxy: Vec<bool> = all.iter().map(|number| wants_proxy(*number)).collect();
+    let installation = Installation {
+        facts: &facts,
+        uploads: &uploads,
+        units: &units,
+        federation: &federation,
+        wants_proxy: &wants_proxy,
+        runs_applications,
+        may_change_later,
+    };
+    let done = installation.run(&mut fleet, output);
     if done.is_empty() {
         return Ok(EXIT_FAILED);
     }
     if restore.is_none() && !is_new.contains(&false) {
         remembered::remember_unfinished(&fleet, machines, output);
     }
-    let kept = done.iter().filter(|(_, done)| done.keeps);
-    note_kept(kept.map(|(number, _)| (&fleet.machines[*number], &facts[*number])), output);
     let expected = expected(&plan, &facts);
     restart_each(&mut fleet, &done, &expected, wait, output)?;
     if !until_formed(&fleet, &expected, wait, output) {
@@ -241,26 +202,21 @@ fn check_acme(options: &Options, facts: &[Facts]) -> anyhow::Result<()> {
     }
 }
 
-/// A running member whose binary is about to be replaced.
-fn first_upgraded<'a>(
-    fleet: &'a Fleet,
+/// Plans with the addresses that have yet to be tested. A refusal prepares the remedy that it suggests.
+fn first_plan(
+    fleet: &mut Fleet,
+    machines: &MachineOptions,
     facts: &[Facts],
-    receivers: impl Iterator<Item = usize>,
-    binaries: &Binaries,
-) -> anyhow::Result<Option<&'a Machine>> {
-    for machine in receivers.filter(|number| facts[*number].runs).map(|number| &fleet.machines[number]) {
-        if !machine.has_file(BINARY_PATH, binaries.content_for(machine))? {
-            return Ok(Some(machine));
-        }
-    }
-    Ok(None)
-}
-
-fn unsupported_settings_file(name: &str) -> anyhow::Error {
-    fault(
-        format!("nothing was changed: this binary does not support the settings file {FILE} on {name}"),
-        "use a newer release, or move these settings into the machine's units as flags and remove the file",
-    )
+    rings: &[Option<KeyRing>],
+    options: &Options,
+    output: &mut dyn Console,
+) -> anyhow::Result<Plan> {
+    formation::plan(facts, &options.settings).or_else(|refusal| {
+        let targets = fleet.targets();
+        copy_next_key(fleet, &refusal, facts, rings, output)?;
+        upgrade_first(fleet, &refusal, facts, (machines, &targets), output);
+        Err(refused(refusal, machines, &targets))
+    })
 }
 
 /// Connects to the selected machines. Blank hosts are added to the cluster that a flag or the environment has named, so its

@@ -41,7 +41,7 @@ impl Site {
         site.write(".ssh/config", &format!("StrictHostKeyChecking accept-new\n{aliases}"));
         site.run(&format!("corediscover fleet up --timeout 1m {flags} {}", names.join(" ")));
         let members = site.run("corediscover members --detailed --machines web-1 --ssh-timeout 1m");
-        site.cluster_id = members.split("cluster=").nth(1).unwrap().split(',').next().unwrap().to_owned();
+        members.split("cluster=").nth(1).unwrap().split(',').next().unwrap().clone_into(&mut site.cluster_id);
         site.remember(&json!({ "prod": site.entry(&site.cluster_id) }));
         site
     }

@@ -1,0 +1,91 @@
+//! Decides which machines receive a binary in `fleet up`.
+
+use corediscover_base::version::VERSION;
+use corediscover_host::console::Console;
+use corediscover_host::hint::fault;
+use corediscover_provision::model::binary::BINARY_PATH;
+use corediscover_provision::model::in_force::FILE;
+
+use crate::Machine;
+use crate::commands::binaries::{Binaries, Binary};
+use crate::commands::connected::Fleet;
+use crate::model::formation::{Facts, Plan, keeps_program, token_warning};
+
+pub(super) struct Uploads<'a> {
+    /// The binary for each machine's architecture. Only a machine that keeps its own may have none.
+    pub(super) binaries: Vec<Option<&'a Binary>>,
+    /// Whether each machine keeps its own binary.
+    pub(super) keeps: Vec<bool>,
+}
+
+impl<'a> Uploads<'a> {
+    /// Fails if a machine has no binary, or would get one that does not support its settings.
+    pub(super) fn choose(
+        available: &'a Binaries,
+        fleet: &Fleet,
+        plan: &Plan,
+        facts: &[Facts],
+        output: &mut dyn Console,
+    ) -> anyhow::Result<Self> {
+        let binaries: Vec<Option<&Binary>> =
+            fleet.machines.iter().map(|machine| available.of(machine)).collect();
+        let keeps_own = |(number, binary): (usize, &Option<&Binary>)| {
+            let is_named = binary.is_some_and(|binary| binary.named.is_some());
+            keeps_program(plan, number, &facts[number], is_named, VERSION)
+        };
+        let uploads = Self { keeps: binaries.iter().enumerate().map(keeps_own).collect(), binaries };
+        available.require(uploads.receivers().map(|number| &fleet.machines[number]))?;
+        available.check_used(&fleet.machines, output)?;
+        let loses_settings = |&number: &usize| {
+            let is_open = fleet.machines[number].survey.settings.secure == Some(false);
+            uploads.binaries[number].is_some_and(|binary| {
+                (!binary.reads_file && facts[number].needs_file()) || (!binary.supports_secure && is_open)
+            })
+        };
+        if let Some(name) = uploads.receivers().find(loses_settings).map(|number| &facts[number].name) {
+            return Err(fault(
+                format!(
+                    "nothing was changed: this binary does not support the settings file {FILE} on {name}"
+                ),
+                "use a newer release, or move these settings into the machine's units as flags and remove the file",
+            ));
+        }
+        if let Some(warning) = token_warning(facts, |number| !uploads.keeps[number]) {
+            output.note(&warning);
+        }
+        Ok(uploads)
+    }
+
+    fn receivers(&self) -> impl Iterator<Item = usize> {
+        (0..self.keeps.len()).filter(|number| !self.keeps[*number])
+    }
+
+    /// The binary that each machine will receive.
+    pub(super) fn received(&self) -> Vec<Option<&'a Binary>> {
+        self.binaries.iter().zip(&self.keeps).map(|(binary, keeps)| binary.filter(|_| !keeps)).collect()
+    }
+
+    /// Whether every binary that is uploaded has a feature.
+    pub(super) fn all(&self, has_feature: impl Fn(&Binary) -> bool) -> bool {
+        self.received().into_iter().flatten().all(has_feature)
+    }
+
+    /// The content of a machine's binary; empty if there is none.
+    pub(super) fn content(&self, number: usize) -> &[u8] {
+        self.binaries[number].map(Binary::content).unwrap_or_default()
+    }
+
+    /// A running member whose binary is about to be replaced.
+    pub(super) fn first_upgraded<'f>(
+        &self,
+        fleet: &'f Fleet,
+        facts: &[Facts],
+    ) -> anyhow::Result<Option<&'f Machine>> {
+        for number in self.receivers().filter(|number| facts[*number].runs) {
+            if !fleet.machines[number].has_file(BINARY_PATH, self.content(number))? {
+                return Ok(Some(&fleet.machines[number]));
+            }
+        }
+        Ok(None)
+    }
+}
