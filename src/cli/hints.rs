@@ -48,8 +48,8 @@ impl Flag {
 #[derive(Debug, Default)]
 struct Selection {
     flags: Vec<Flag>,
-    /// The remembered cluster in use, if no flag names it.
-    implied: Option<String>,
+    /// The flag that a command for an agent needs if the running command has found its cluster without one.
+    implied: Option<Flag>,
 }
 
 static SELECTION: Mutex<Selection> = Mutex::new(Selection { flags: Vec::new(), implied: None });
@@ -72,6 +72,8 @@ pub(super) fn select(
     let options = corediscover_fleet::commands::selection::select(options, purpose, hosts)?;
     if let Some(cluster) = &options.remembered {
         selection().imply(&cluster.name, cluster.is_default);
+    } else if let Some(list) = options.machines.clone().filter(|list| !list.is_empty()) {
+        selection().implied = Some(Flag::new(MACHINES, list));
     }
     Ok(options)
 }
@@ -122,7 +124,7 @@ impl Selection {
         if !is_default && !self.has_selection() {
             self.flags.insert(0, Flag::new(CLUSTER, name.to_owned()));
         }
-        self.implied = Some(name.to_owned());
+        self.implied = Some(Flag::new(CLUSTER, name.to_owned()));
     }
 
     /// Returns `text` with the flags added to each command in it that accepts them.
@@ -161,9 +163,9 @@ impl Selection {
             return (0, String::new());
         }
         let needs_name = !self.has_selection() && !WORKSTATION_COMMANDS.contains(&path[0]);
-        let implied = self.implied.clone().filter(|_| needs_name).map(|name| Flag::new(CLUSTER, name));
+        let implied = self.implied.as_ref().filter(|_| needs_name);
         let mut text = String::new();
-        for Flag { name, value } in implied.iter().chain(&self.flags) {
+        for Flag { name, value } in implied.into_iter().chain(&self.flags) {
             let is_replaced = suggested.has(name) || (name == MACHINES && suggested.lists_hosts());
             if suggested.flag(name).is_some() && !is_replaced {
                 text.extend([" --", name]);

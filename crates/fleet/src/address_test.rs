@@ -72,7 +72,7 @@ fn stop() -> anyhow::Result<()> {
     }
 }
 
-/// Responds on the ports until the process is told to exit, which also ends the threads.
+/// Responds on the ports until a request stops the process, which also ends the threads.
 fn serve(token: &str, ports: &[Port], is_ipv6: bool, output: &mut dyn Console) -> anyhow::Result<()> {
     let control = UnixListener::bind(CONTROL_SOCKET)?;
     let mut taken = Vec::new();
@@ -155,14 +155,16 @@ fn connect_tcp(address: SocketAddr, token: Option<&str>) -> io::Result<SocketAdd
 
 /// Returns the local address.
 fn connect_udp(address: SocketAddr, token: &str) -> io::Result<SocketAddr> {
+    // The socket is not connected yet, because a machine with several addresses may respond from another one.
     let socket = UdpSocket::bind((unspecified(address.is_ipv6()), 0))?;
-    socket.connect(address)?;
     socket.set_read_timeout(Some(RESEND_INTERVAL))?;
     let (deadline, mut response) = (Instant::now() + TIMEOUT, [0; TOKEN_BYTES_MAX]);
     loop {
-        socket.send(token.as_bytes())?;
+        socket.send_to(token.as_bytes(), address)?;
         match socket.recv(&mut response) {
-            Ok(length) if response[..length] == *CONFIRMATION => return socket.local_addr(),
+            Ok(length) if response[..length] == *CONFIRMATION => {
+                return socket.connect(address).and_then(|()| socket.local_addr());
+            }
             Ok(_) => return Err(ErrorKind::InvalidData.into()),
             Err(error) if error.kind() == ErrorKind::WouldBlock && Instant::now() < deadline => {}
             Err(error) => return Err(error),

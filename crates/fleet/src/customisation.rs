@@ -39,6 +39,12 @@ impl Machine {
         self.put_file_if_other(&path, only_routes_drop_in().as_bytes(), "0644").map(drop)
     }
 
+    /// Whether `--apps` has set up the machine.
+    pub(crate) fn has_restricted_proxy(&self) -> anyhow::Result<bool> {
+        let path = format!("{SYSTEM}/{PROXY}.d/{ONLY_ROUTES_DROP_IN}");
+        Ok(self.run_as_root(&["test", "-e", &path], &[])?.code == 0)
+    }
+
     /// The container of Compose that has one of the proxy's ports.
     pub(crate) fn compose_port_holder(&self) -> anyhow::Result<Option<String>> {
         let list = [

@@ -38,33 +38,45 @@ impl Machine {
     ) -> anyhow::Result<Installation> {
         let replaces_resolver = missing.all.contains(&Software::Resolver);
         let test_name = replaces_resolver.then(|| self.save_resolver()).transpose()?;
-        let packages = system.packages(missing);
-        if !packages.is_empty() {
-            let seconds = lock_timeout.as_secs().to_string();
-            let words = self.words_as_root(&[&["sh", "-c", INSTALL, "sh", &seconds], &packages[..]].concat());
-            let output = self.connection.run_within(&words, &[], Some(lock_timeout + INSTALL_TIMEOUT))?;
-            let errors = output.errors();
-            match output.code {
-                0 => {}
-                EXIT_LOCKED => return Ok(Installation::Locked(errors.trim().to_owned())),
-                _ => return Err(apt_failure(&packages, errors.trim())),
-            }
+        let installation = self.install(&system.packages(missing), lock_timeout);
+        if let Ok(Installation::Locked(_)) = installation {
+            return installation;
         }
-        if let Some(name) = test_name {
-            self.run_as_root(&["sh", "-c", START_RESOLVER, "sh", name.trim()], &[])?
-                .expect_success("starting systemd-resolved")
-                .context("the machine keeps its previous /etc/resolv.conf")
-                .hint(
-                    "if another program has port 53, stop it. Otherwise, list working servers as `DNS=` in \
-                     /etc/systemd/resolved.conf. Then run the command again",
-                )?;
-        }
+        // Even an installation that has failed may have replaced /etc/resolv.conf.
+        let resolver = test_name.map(|name| self.start_resolver(name.trim()));
+        installation?;
+        resolver.transpose()?;
         if missing.all.contains(&Software::Docker) {
             self.systemctl(&["enable", "--now", "--quiet"], &["docker.service"])
                 .context("Docker does not start")
                 .hint("`journalctl -u docker` on that machine shows the cause")?;
         }
         Ok(Installation::Done)
+    }
+
+    fn install(&self, packages: &[&str], lock_timeout: Duration) -> anyhow::Result<Installation> {
+        if packages.is_empty() {
+            return Ok(Installation::Done);
+        }
+        let seconds = lock_timeout.as_secs().to_string();
+        let words = self.words_as_root(&[&["sh", "-c", INSTALL, "sh", &seconds], packages].concat());
+        let output = self.connection.run_within(&words, &[], Some(lock_timeout + INSTALL_TIMEOUT))?;
+        match output.code {
+            0 => Ok(Installation::Done),
+            EXIT_LOCKED => Ok(Installation::Locked(output.errors().trim().to_owned())),
+            _ => Err(apt_failure(packages, output.errors().trim())),
+        }
+    }
+
+    fn start_resolver(&self, test_name: &str) -> anyhow::Result<()> {
+        self.run_as_root(&["sh", "-c", START_RESOLVER, "sh", test_name], &[])?
+            .expect_success("starting systemd-resolved")
+            .map(drop)
+            .context("the machine keeps its previous /etc/resolv.conf")
+            .hint(
+                "if another program has port 53, stop it. Otherwise, list working servers as `DNS=` in \
+                 /etc/systemd/resolved.conf. Then run the command again",
+            )
     }
 
     /// Gives the machine's DNS servers to systemd-resolved. Returns a name that resolves now, or an empty string.

@@ -15,7 +15,7 @@ use corediscover_ssh::{Answer, Stream};
 use super::Machine;
 use super::queries::with_variable;
 
-/// The subcommand prints this first, which tells its start from a failure.
+/// The subcommand prints this first, which distinguishes its start from a failure.
 pub const GREETING: &[u8] = b"corediscover relay\n";
 /// The rest of a long error output is dropped.
 const ERROR_BYTES_MAX: usize = 4096;

@@ -46,6 +46,11 @@ impl Machine {
         Ok(serde_json::from_slice(&output.stdout).unwrap_or_default())
     }
 
+    /// The name of the machine's running agent. A configuration file or the data directory can override the one in its unit.
+    pub(crate) fn node(&self) -> Option<String> {
+        self.cluster_status().ok()?["node"].as_str().map(str::to_owned)
+    }
+
     /// Lists the services and checks of the machine's agent, and the machine's containers.
     ///
     /// # Errors

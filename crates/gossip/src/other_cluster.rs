@@ -241,7 +241,7 @@ mod tests {
         let locked = Locked { address, has_key: true, cluster: None, own: own.clone(), own_members: 1 };
         let hint = |locked: &Locked, has_key| advice_on_keys(locked, has_key, &place());
         let print = "ssh 10.0.0.3 /opt/bin/corediscover keyring --print";
-        for (has_key, take) in [(true, "-install"), (false, "-begin")] {
+        for (has_key, take) in [(true, "--install"), (false, "--begin")] {
             let command = format!(
                 ": {print} | /opt/bin/corediscover keyring {take} - && /opt/bin/corediscover join 10.0.0.3:8301"
             );
@@ -289,6 +289,6 @@ mod tests {
             "{hint}"
         );
         let hint = advice(&other(3, 1), &Place { data_dir: None, ..place.clone() });
-        assert!(hint.ends_with("start the agent again with -join 10.0.0.3:8301"), "{hint}");
+        assert!(hint.ends_with("start the agent again with --join 10.0.0.3:8301"), "{hint}");
     }
 }

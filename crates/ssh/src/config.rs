@@ -3,6 +3,7 @@
 //! `ssh -G` is not used, because OpenSSH's client need not be installed, and because its output has neither line numbers
 //! nor quotes around paths. A test compares the results with those of `ssh -G` instead.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -32,6 +33,8 @@ pub struct Config {
     user: String,
     /// A jump host for all other machines, which takes precedence over the files.
     pub(super) tunnel: Option<Target>,
+    /// Names that take the place of `HostKeyAlias`, by host.
+    key_aliases: BTreeMap<String, String>,
 }
 
 impl Config {
@@ -47,13 +50,25 @@ impl Config {
         }
         let dir = Path::new(SYSTEM_DIRECTORY);
         files.push(load(&dir.join("ssh_config"), dir, home, 0)?);
-        Ok(Self { files, home: home.map(Path::to_owned), user: user.to_owned(), tunnel: None })
+        Ok(Self {
+            files,
+            home: home.map(Path::to_owned),
+            user: user.to_owned(),
+            tunnel: None,
+            key_aliases: BTreeMap::new(),
+        })
     }
 
     /// Reaches all other machines through `tunnel`.
     #[must_use]
     pub fn with_tunnel(self, tunnel: Option<Target>) -> Self {
         Self { tunnel, ..self }
+    }
+
+    /// Looks up and stores the keys of these hosts under other names.
+    #[must_use]
+    pub fn with_key_aliases(self, key_aliases: BTreeMap<String, String>) -> Self {
+        Self { key_aliases, ..self }
     }
 
     pub(super) fn is_tunnel(&self, name: &str) -> bool {
@@ -75,9 +90,12 @@ impl Config {
             hostname: &system.nodename().to_string_lossy(),
             variable: &|name| std::env::var(name).ok(),
         };
-        let route = Route::find_on(Some(&Workstation), target, user, &self.files, &here)
+        let mut route = Route::find_on(Some(&Workstation), target, user, &self.files, &here)
             .with_context(|| format!("cannot apply the SSH configuration for {}", target.host))
             .hint("change that line; `ssh -G HOST` shows how ssh interprets it")?;
+        if let Some(alias) = self.key_aliases.get(&target.host) {
+            route.known_as = (alias.clone(), crate::model::machines::SSH_PORT);
+        }
         if route.user.is_empty() {
             return Err(fault(
                 "USER is not set, so the user to log in as is unknown",
@@ -174,7 +192,13 @@ mod tests {
 
     /// A configuration that consists of `text` alone.
     fn config(text: &str) -> Config {
-        Config { files: vec![parse("config", text)], home: None, user: "me".to_owned(), tunnel: None }
+        Config {
+            files: vec![parse("config", text)],
+            home: None,
+            user: "me".to_owned(),
+            tunnel: None,
+            key_aliases: BTreeMap::new(),
+        }
     }
 
     #[test]

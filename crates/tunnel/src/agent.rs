@@ -128,7 +128,7 @@ impl Destination {
         })
     }
 
-    /// Whether the link leads to the remembered cluster. Fails if the agent cannot tell.
+    /// Whether the link leads to the remembered cluster. Fails if the agent cannot determine that.
     async fn verify(&self, link: &Link) -> anyhow::Result<bool> {
         let Some(wanted) = self.cluster_id.as_deref().filter(|id| !id.is_empty()) else {
             link.is_verified.store(true, Ordering::Relaxed);

@@ -83,7 +83,7 @@ impl PolicyArgs {
             if Path::new(&rules).is_file() {
                 return Err(format!(
                     "Error loading rules: {rules:?} is the name of a file, and not a rule\n\
-                     {HINT_PREFIX}to read a file, put @ before its name: -rules @FILE"
+                     {HINT_PREFIX}to read a file, put @ before its name: --rules @FILE"
                 ));
             }
             let rules = source::read(&rules).and_then(|rules| {

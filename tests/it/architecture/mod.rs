@@ -112,6 +112,7 @@ const PLACES: &[(&str, &[&str])] = &[
         &[
             "crates/http/src/transport/listeners.rs",
             "crates/provision/src/server.rs",
+            "crates/fleet/src/address_test.rs",
             "crates/proxy/src/",
             "crates/apps/src/container/calls.rs",
             "crates/tunnel/src/local_port.rs",
@@ -122,6 +123,7 @@ const PLACES: &[(&str, &[&str])] = &[
         &[
             "crates/host/src/",
             "crates/local/src/checks/udp.rs",
+            "crates/fleet/src/address_test.rs",
             "crates/dns/src/forward.rs",
             "crates/agent-core/src/telemetry/push.rs",
             "crates/sandbox/src/dns_probe.rs",

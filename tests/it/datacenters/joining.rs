@@ -36,7 +36,7 @@ fn duplicate_names_and_other_keys_are_refused_with_the_reason() {
     let [twin, double, stranger] = [server("dc1", &[]), server("dc2", &[]), stranger].map(published);
     let _second = joined("dc2", &first, &[]);
     assert_contains(&join(&twin, &first, 1), "both clusters have the datacenter name dc1");
-    assert_contains(&join(&double, &first, 1), "force-leave -wan dc2");
+    assert_contains(&join(&double, &first, 1), "force-leave --wan dc2");
     assert_contains(&join(&stranger, &first, 1), "no key in common");
     assert_eq!(first.get("/v1/catalog/datacenters"), Some(json!(["dc1", "dc2"])));
     run(&stranger, &format!("corediscover keyring --install {KEY}"), 0);

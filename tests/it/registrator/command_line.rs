@@ -38,7 +38,7 @@ fn other_errors_have_exit_code_one() {
     check(&["-drain", "later", "consul:"], 1, r#"-drain must be "deregister" or "maintenance""#);
     check(&["skydns2://127.0.0.1"], 1, "skydns2: dns domain required");
     check(&["consulkv://127.0.0.1:8500"], 1, "no prefix for the keys");
-    check(&["-etcd-cert", "cert.pem", "etcd://127.0.0.1/services"], 1, "hint: give -etcd-ca");
+    check(&["-etcd-cert", "cert.pem", "etcd://127.0.0.1/services"], 1, "hint: give --etcd-ca");
     check(&["-retry-interval", "0", "consul:"], 1, "-retry-interval must be greater than 0");
     check(&["127.0.0.1"], 1, "bad adapter uri: 127.0.0.1");
     check(&["redis://127.0.0.1"], 1, "unrecognized adapter: redis://127.0.0.1");

@@ -61,7 +61,7 @@ fn member_without_the_flag_stays_secured_through_the_loss_of_all_servers() {
     assert_eq!(get(&client, &root, "/v1/agent/service/early"), 404);
     assert_eq!(client.get("/v1/catalog/service/early"), Some(json!([])));
     let (code, _, errors) = run(&client, &root, &["operator", "security", "off"]);
-    assert!(code == 1 && errors.contains("run with -secure: s1"), "{errors}");
+    assert!(code == 1 && errors.contains("run with --secure: s1"), "{errors}");
 
     server.kill();
     client.stop();

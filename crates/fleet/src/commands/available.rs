@@ -106,6 +106,7 @@ fn read_membership(machine: &Machine, entry: Option<&Entry>) -> Membership {
     Membership {
         view,
         overview: overview.flatten(),
+        cluster_id: entry.map(|entry| entry.id.clone()).filter(|id| !id.is_empty()),
         nodes: entry.map(|entry| entry.nodes.clone()).unwrap_or_default(),
     }
 }

@@ -7,7 +7,8 @@ use corediscover_scheduler::operations::signers::KeyFiles;
 use corediscover_scheduler::operations::transport::AgentTransport;
 
 use super::connected::Fleet;
-use super::machines::MachineOptions;
+use super::locate;
+use super::machines::{ListSource, MachineOptions};
 use super::scheduled::signers::operator_keys;
 
 /// The means by which a command reaches the units.
@@ -25,6 +26,9 @@ impl Backend {
         let has_scheduler = !options.no_scheduler && fleet.has_scheduler();
         if has_scheduler {
             fleet.excuse_down();
+        } else if options.source == ListSource::Remembered {
+            // Each machine knows only its own units.
+            locate::add_unlisted(&mut fleet, options, output)?;
         }
         if has_scheduler && !fleet.failed.is_empty() {
             output.note(&format!(

@@ -92,15 +92,26 @@ impl Fleet {
                     fleet.failed.push(name.clone());
                     fleet.down.push(name.clone());
                 }
-                Attempt::Absent(Absence::Gone) => gone.push(target),
+                Attempt::Absent(Absence::Gone) => gone.push(target.clone()),
             }
+        }
+        // A colleague's `fleet down` leaves a machine that responds. `fleet up` must not install it again.
+        if fleet.machines.iter().any(Machine::has_agent) {
+            let is_removed = |machine: &mut Machine| {
+                !machine.has_agent() && entry.is_some_and(|entry| entry.has_host(&machine.target))
+            };
+            gone.extend(fleet.machines.extract_if(.., is_removed).map(|machine| machine.target));
         }
         // Only the right cluster's word counts.
         options.expected_cluster.iter().try_for_each(|expected| expected.check_machines(&fleet.machines))?;
-        for target in gone {
+        for target in &gone {
             let machine_id = entry.and_then(|entry| entry.machine_id_of(target));
             machine_id.inspect(|id| remembered::forget(id, output));
-            let effect = if machine_id.is_some() { "this computer forgets it" } else { "it is skipped" };
+            let effect = if machine_id.is_some() {
+                "this computer forgets it until it returns"
+            } else {
+                "it is skipped"
+            };
             output.note(&format!("note: {} has left the cluster, so {effect}", target.name));
         }
         Ok(fleet)

@@ -3,6 +3,7 @@
 //! Other variables, the local agent and positional hosts can all lead to another cluster. The host names are compared first,
 //! which needs no connection. A machine can have several names, so the machine-ids and the cluster id are compared as well.
 
+use corediscover_base::shell::quote;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_host::console::Usage;
 use corediscover_host::hint::fault;
@@ -181,7 +182,7 @@ impl ExpectedCluster {
             ),
             Origin::Default => fault(
                 format!("this computer remembers the cluster `{name}`, but {reason}"),
-                "if the cluster was rebuilt, `corediscover cluster add HOST` remembers it anew",
+                format!("if the cluster was rebuilt, run `corediscover cluster forget {}` and `corediscover cluster add HOST`", quote(name)),
             ),
         }
         .context(Usage("the cluster is ambiguous"))

@@ -34,6 +34,10 @@ pub(super) struct Entry {
     /// The node names, by machine-id. Release 0.4 ignores and omits them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) nodes: BTreeMap<String, String>,
+    /// The hosts of the machines that have left, by node name. A client also leaves while it reboots, and must then be found
+    /// under its host again.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) departed: BTreeMap<String, String>,
     pub(super) user: Option<String>,
     pub(super) identity: Vec<PathBuf>,
     pub(super) known_hosts: Option<PathBuf>,
@@ -59,6 +63,7 @@ impl Entry {
             id: String::new(),
             machines: by_id(|machine| machine.target.spoken()),
             nodes: by_id(|machine| machine.survey.node_name()),
+            departed: BTreeMap::new(),
             user: options.user.clone(),
             identity: options.identity.iter().filter_map(absolute).collect(),
             known_hosts: options.known_hosts.as_ref().and_then(absolute),
@@ -162,7 +167,8 @@ impl Clusters {
             old.machines.append(&mut entry.machines);
             old.nodes.append(&mut entry.nodes);
             old.nodes.retain(|id, _| old.machines.contains_key(id));
-            (entry.machines, entry.nodes) = (old.machines, old.nodes);
+            old.departed.retain(|node, _| !old.nodes.values().any(|name| name == node));
+            (entry.machines, entry.nodes, entry.departed) = (old.machines, old.nodes, old.departed);
         }
         let unused = (1..)
             .map(|number| if number == 1 { FIRST_NAME.to_owned() } else { format!("cluster-{number}") })
@@ -204,17 +210,10 @@ pub(super) fn store(
     output: &mut dyn Console,
 ) -> anyhow::Result<String> {
     let mut entry = Entry::of(fleet, options);
-    // A configuration file can override the name in the unit.
-    let statuses = on_all(&fleet.machines, |machine| machine.cluster_status().unwrap_or_default(), |_, _| {});
-    for (machine, status) in fleet
-        .machines
-        .iter()
-        .zip(statuses)
-        .filter(|(one, _)| !fleet.indirect.contains(&one.survey.machine_id))
-    {
-        entry
-            .nodes
-            .extend(status["node"].as_str().map(|node| (machine.survey.machine_id.clone(), node.to_owned())));
+    for (machine, node) in fleet.machines.iter().zip(on_all(&fleet.machines, Machine::node, |_, _| {})) {
+        if let Some((saved, node)) = entry.nodes.get_mut(&machine.survey.machine_id).zip(node) {
+            *saved = node;
+        }
     }
     if fleet.has_scheduler() {
         entry.id = fleet.cluster().overview()?.cluster;
@@ -246,6 +245,8 @@ pub(super) fn learn(options: &MachineOptions, machines: &[&Machine]) {
                     .machines
                     .retain(|_, known| Target::parse(known).is_ok_and(|known| !is_same_host(&known, target)));
                 entry.machines.entry(survey.machine_id.clone()).or_insert_with(|| target.spoken());
+                entry.nodes.insert(survey.machine_id.clone(), survey.node_name());
+                entry.departed.retain(|_, host| *host != target.spoken());
             }
         }
         Ok(())
@@ -306,8 +307,7 @@ fn warn(error: &anyhow::Error, output: &mut dyn Console) {
 pub(super) fn forget(machine_id: &str, output: &mut dyn Console) {
     let remove = |clusters: &mut Clusters| {
         clusters.clusters.retain(|_, entry| {
-            entry.machines.remove(machine_id);
-            entry.nodes.remove(machine_id);
+            entry.departed.extend(entry.nodes.remove(machine_id).zip(entry.machines.remove(machine_id)));
             !entry.machines.is_empty()
         });
         Ok(())

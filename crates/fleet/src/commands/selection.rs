@@ -12,7 +12,7 @@ use super::expected::{ExpectedCluster, Origin};
 use super::machines::{ListSource, MachineOptions};
 use super::remembered::{CLUSTER_VARIABLE, Clusters, Entry, name_in_environment};
 
-/// What a command needs from the selection.
+/// The kind of command for which a cluster is selected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
     /// `fleet up`, which may form a new cluster.
@@ -75,19 +75,20 @@ pub fn select(
         options.targets()?;
     }
     let has_machines = options.has_list() || !hosts.is_empty();
+    let owner = owner(&clusters, name.as_deref(), hosts)?;
     let chosen = match &name {
         Some(name) if is_known => Some(name.as_str()),
         // The check of the machines reports a misspelt variable.
-        Some(_) if has_machines && (forms || options.cluster.is_none()) => owner(&clusters, hosts),
+        Some(_) if has_machines && (forms || options.cluster.is_none()) => owner,
         Some(name) => return Err(unknown(&clusters, name)),
-        None if has_machines => owner(&clusters, hosts),
+        None if has_machines => owner,
         None => only(&clusters, purpose)?,
     };
     let Some((name, entry)) = chosen.and_then(|name| Some((name, clusters.get(name)?))) else {
         return Ok(options);
     };
     // The hosts of another cluster need that cluster's login, if the command accepts them at all.
-    let login = owner(&clusters, hosts).and_then(|name| clusters.get(name)).unwrap_or(entry).clone();
+    let login = owner.and_then(|name| clusters.get(name)).unwrap_or(entry).clone();
     if !options.has_list() {
         (options.machines, options.source) = (Some(entry.list()), ListSource::Remembered);
         if purpose == Purpose::Applications {
@@ -113,14 +114,36 @@ pub fn select(
     })
 }
 
-/// The cluster that has one of these hosts. Different clusters often have the same node names, so those count only if there is one.
-fn owner<'a>(clusters: &'a Clusters, hosts: &[String]) -> Option<&'a str> {
+/// The cluster that has one of these hosts. Clusters behind different jump hosts can have the same addresses, so `named` takes
+/// precedence. Node names are even more alike, so they count only if there is one cluster.
+fn owner<'a>(
+    clusters: &'a Clusters,
+    named: Option<&str>,
+    hosts: &[String],
+) -> anyhow::Result<Option<&'a str>> {
     let targets: Vec<Target> =
         hosts.iter().flat_map(|list| list.split(',')).flat_map(Target::parse).collect();
-    clusters.name_of(|entry| targets.iter().any(|target| entry.has_host(target))).or_else(|| {
-        let has_node = |entry: &Entry| hosts.iter().any(|host| entry.target_of_node(host).is_some());
-        clusters.name_of(has_node).filter(|_| clusters.clusters.len() == 1)
-    })
+    let has_one = |entry: &Entry| {
+        targets.iter().any(|target| entry.has_host(target))
+            || (clusters.clusters.len() == 1 && hosts.iter().any(|host| entry.target_of_node(host).is_some()))
+    };
+    let owners = clusters.clusters.iter().filter(|(_, entry)| has_one(entry));
+    let mut owners: Vec<&str> = owners.map(|(name, _)| name.as_str()).collect();
+    if named.is_some_and(|name| owners.contains(&name)) {
+        owners.retain(|name| Some(*name) == named);
+    }
+    if owners.len() > 1 {
+        return Err(ambiguous(&format!(
+            "these hosts are remembered for several clusters: {}",
+            owners.join(", ")
+        )));
+    }
+    Ok(owners.pop())
+}
+
+fn ambiguous(problem: &str) -> anyhow::Error {
+    fault(problem, format!("select one with --cluster or {CLUSTER_VARIABLE}"))
+        .context(Usage("the cluster is ambiguous"))
 }
 
 /// The cluster for a command that names none.
@@ -131,9 +154,7 @@ fn only(clusters: &Clusters, purpose: Purpose) -> anyhow::Result<Option<&str>> {
         names.retain(|name| clusters.get(name).is_some_and(can_be_meant));
     }
     if names.len() > 1 {
-        let problem = format!("several clusters are remembered: {}", names.join(", "));
-        let error = fault(problem, format!("select one with --cluster or {CLUSTER_VARIABLE}"));
-        return Err(error.context(Usage("the cluster is ambiguous")));
+        return Err(ambiguous(&format!("several clusters are remembered: {}", names.join(", "))));
     }
     Ok(names.pop())
 }

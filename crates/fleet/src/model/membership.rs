@@ -26,7 +26,7 @@ struct Member {
 pub(crate) enum Absence {
     /// The machine is a member that does not respond, with this node name.
     Down(String),
-    /// The machine has left the cluster, or was removed.
+    /// The machine was removed, or it is a client that has shut down.
     Gone,
 }
 
@@ -41,11 +41,19 @@ pub(crate) struct Membership {
     pub(crate) view: View,
     /// `None` without the scheduler, or without a leader.
     pub(crate) overview: Option<Overview>,
+    /// The remembered id of a cluster with the scheduler.
+    pub(crate) cluster_id: Option<String>,
     /// The remembered node names, by machine-id.
     pub(crate) nodes: BTreeMap<String, String>,
 }
 
 impl View {
+    /// The names and addresses of the live members.
+    pub(crate) fn alive(&self) -> impl Iterator<Item = (&str, &str)> {
+        let alive = self.members.iter().filter(|member| member.status == "alive");
+        alive.map(|member| (member.name.as_str(), member.address.as_str()))
+    }
+
     pub(crate) fn has_leader(&self) -> bool {
         !self.leader.is_empty()
     }
@@ -54,6 +62,15 @@ impl View {
 impl Membership {
     /// Returns `None` for a machine that should respond, and for one that cannot be identified.
     pub(crate) fn absence(&self, wanted: &Wanted<'_>) -> Option<Absence> {
+        // The connected machine may have moved to another cluster.
+        if self
+            .overview
+            .as_ref()
+            .zip(self.cluster_id.as_ref())
+            .is_some_and(|(overview, id)| overview.cluster != *id)
+        {
+            return None;
+        }
         let scheduled = || self.overview.iter().flat_map(|overview| &overview.machines);
         let row = scheduled().find(|(_, machine)| Some(machine.machine_id.as_str()) == wanted.machine_id);
         let node = row.map(|(node, _)| node).or_else(|| self.nodes.get(wanted.machine_id?));
@@ -88,10 +105,11 @@ mod tests {
         let member = |name: &str, status: &str| json!({"name": name, "status": status});
         let members =
             [member("a", "alive"), member("b", "failed"), member("c", "left"), member("e", "failed")];
-        let overview = json!({"Machines": {"e": {"MachineID": "id-e", "Presence": "AgentStopped"}}});
+        let overview = json!({"Machines": {"e": {"MachineID": "id-e", "Presence": "agent-stopped"}}});
         let membership = Membership {
             view: serde_json::from_value(json!({"leader": leader, "members": members})).unwrap(),
             overview: Some(serde_json::from_value(overview).unwrap()),
+            cluster_id: None,
             nodes: ["a", "b", "c", "d"].map(|node| (format!("id-{node}"), node.to_owned())).into(),
         };
         membership.absence(&Wanted { host, machine_id })

@@ -104,6 +104,12 @@ impl Site {
             Verdict::Api => {
                 // The page's dialog lets the operator try another token.
                 let entered = request.headers().get(TOKEN_HEADER).cloned();
+                if entered.as_ref().is_some_and(|token| token == message::MACHINE_TOKEN_PLACEHOLDER) {
+                    return message::text(
+                        StatusCode::FORBIDDEN,
+                        "the session cannot use the machine's token",
+                    );
+                }
                 let own =
                     HeaderValue::from_str(self.access.token.expose()).ok().filter(|token| !token.is_empty());
                 let access = if self.access.is_read_only { "read-only" } else { "read-write" };

@@ -90,7 +90,7 @@ fn doctor_reports_an_open_cluster_on_its_secured_member_and_skips_a_dead_member(
     let server = agent("s1", &json!({"server": true, "bootstrap": true, "encrypt": key}));
     let mut client = agent("c1", &json!({"retry_join": [server.address], "secure": true, "encrypt": key}));
     for machine in [&server, &client] {
-        host.reports(machine, "", &["mode is `off`, although these members run with -secure: c1"]);
+        host.reports(machine, "", &["mode is `off`, although these members run with --secure: c1"]);
     }
     client.kill();
     host.reports(&server, "", &["the settings of c1 are unknown", "a member is down (security)"]);

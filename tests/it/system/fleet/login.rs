@@ -89,7 +89,7 @@ fn common_key_types_work_and_rejected_keys_are_listed() {
     let (code, _, stderr) = user.on(&[&machine], &["list-machines"]);
     assert_eq!(code, 1);
     let tried = format!("the machine accepts none of these keys for root: {}\n", user.key().display());
-    assert!(stderr.contains(&tried) && stderr.contains("hint: check the user (--user)"), "{stderr}");
+    assert!(stderr.contains(&tried) && stderr.contains("hint: check the user (--ssh-user)"), "{stderr}");
     let named = other.key().display().to_string();
     user.run_ok(&[&machine], &["--identity", &named, "list-machines"]);
     let public = format!("{named}.pub");

@@ -28,7 +28,7 @@ fn isolated_address_is_passed_over_and_a_blocked_port_stops_the_installation() {
     on(&site, 1, "iptables -I INPUT -p udp --dport 8301 -j REJECT");
     let (code, _, errors) = site.fleet(&SSH, &[0, 1]);
     assert_eq!(code, 1, "{errors}");
-    assert_has(&errors, "10.77.0.2 from 10.77.0.1: connection refused on 8301/udp");
+    assert_has(&errors, "10.77.0.2 from 10.77.0.1: no response on 8301/udp");
     assert_has(&errors, "nothing was installed: the other machines cannot reach 10.77.0.2\n");
     assert_eq!(on(&site, 1, "ls -A /opt/bin; ls /etc/systemd/system; ss -Hlnt 'sport = 8301'"), "");
 

@@ -42,7 +42,10 @@ fn remembered_cluster_is_extended_and_its_lost_machine_is_forgotten() {
     });
     run(&site, &hint);
     let errors = run(&site, "corediscover fleet list-machines --cluster live");
-    assert!(errors.contains("db has left the cluster, so this computer forgets it"), "{errors}");
+    assert!(
+        errors.contains("db has left the cluster, so this computer forgets it until it returns"),
+        "{errors}"
+    );
     assert_eq!(run(&site, &list), "NAME     MACHINES\ndefault  test-1\nlive     web-1\n");
 
     run(&site, &forget);

@@ -4,6 +4,7 @@
 pub(super) mod unlisted;
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use corediscover_catalog::schedule::overview::{MachineView, Overview};
 use corediscover_catalog::schedule::rows::Presence;
@@ -16,9 +17,10 @@ use corediscover_scheduler::operations::report::report_failure;
 use super::connected::Fleet;
 use super::machines::MachineOptions;
 use super::remembered;
-use crate::Machine;
 use crate::model::journal::filters::selects;
+use crate::model::membership::View;
 use crate::model::schedule::{holders, whole_name};
+use crate::{Machine, on_all};
 
 /// Whether `name` is a name or an address of the machine.
 pub(super) fn is_called(machine: &Machine, name: &str) -> bool {
@@ -48,7 +50,7 @@ pub(super) fn unknown_unit() -> anyhow::Error {
 
 /// Connects to the listed machines, or to none if the command uses an agent.
 pub(super) fn reach_listed(options: &MachineOptions, output: &mut dyn Console) -> anyhow::Result<Fleet> {
-    if options.uses_agent() { Ok(Fleet::default()) } else { Fleet::reach_listed(options, output) }
+    if options.uses_agent() { Ok(Fleet::default()) } else { Fleet::reach(options, output) }
 }
 
 /// Connects to the listed machines, and to the machines of those scheduled units that none of them has.
@@ -127,31 +129,42 @@ fn read_overview(fleet: &Fleet, options: &MachineOptions) -> anyhow::Result<Opti
     }))
 }
 
-/// Adds all working machines that the scheduler knows. It does nothing while the cluster has no leader.
+/// Adds all working members that are not listed. It does nothing while the cluster has no leader.
 pub(super) fn add_unlisted(
     fleet: &mut Fleet,
     options: &MachineOptions,
     output: &mut dyn Console,
 ) -> anyhow::Result<()> {
     // A listed machine that has failed would be tried again under its address.
-    let is_possible = fleet.has_scheduler() && !options.no_scheduler && fleet.failed == fleet.down;
-    let has_leader = |machine: &Machine| {
-        machine
-            .cluster_status()
-            .is_ok_and(|status| status["leader"].as_str().is_some_and(|leader| !leader.is_empty()))
-    };
-    if !is_possible || !fleet.machines.iter().take(2).any(has_leader) {
+    let Some(overview) = (fleet.failed == fleet.down).then(|| read_members(fleet, options)).flatten() else {
         return Ok(());
-    }
-    // The command itself reports a missing permission.
-    let Ok(overview) = fleet.cluster().overview() else { return Ok(()) };
-    let is_connected = |id: &str| fleet.machines.iter().any(|machine| machine.survey.machine_id == id);
+    };
+    let lacks_ids = overview.machines.values().any(|view| view.machine_id.is_empty());
+    let nodes = if lacks_ids { on_all(&fleet.machines, Machine::node, |_, _| {}) } else { Vec::new() };
+    let is_connected = |node: &str, view: &MachineView| {
+        nodes.iter().flatten().any(|name| name == node)
+            || fleet.machines.iter().any(|machine| machine.survey.machine_id == view.machine_id)
+    };
     let missing = overview
         .machines
         .iter()
-        .filter(|(node, view)| is_online(&overview, node) && !is_connected(&view.machine_id));
-    let missing: Vec<String> = missing.map(|(node, _)| node.clone()).collect();
-    connect_nodes(fleet, options, &overview, &missing.iter().map(String::as_str).collect::<Vec<_>>(), output)
+        .filter(|(node, view)| is_online(&overview, node) && !is_connected(node, view));
+    let missing: Vec<&str> = missing.map(|(node, _)| node.as_str()).collect();
+    connect_nodes(fleet, options, &overview, &missing, output)
+}
+
+/// The scheduler's machines or, without the scheduler, the live members, whose machine-ids are unknown. The command itself
+/// reports why they cannot be read.
+fn read_members(fleet: &Fleet, options: &MachineOptions) -> Option<Overview> {
+    let view = |machine: &Machine| serde_json::from_value::<View>(machine.cluster_status().ok()?).ok();
+    let view = fleet.machines.iter().take(2).filter_map(view).find(View::has_leader)?;
+    if fleet.has_scheduler() && !options.no_scheduler {
+        return fleet.cluster().overview().ok();
+    }
+    let machine = |(node, address): (&str, &str)| {
+        (node.to_owned(), MachineView { address: address.to_owned(), ..MachineView::default() })
+    };
+    Some(Overview { machines: view.alive().map(machine).collect(), ..Overview::default() })
 }
 
 /// Adds the machines that have one of `units`, or whose name, address or ID is in `hosts`.
@@ -200,8 +213,11 @@ fn connect_nodes(
     output: &mut dyn Console,
 ) -> anyhow::Result<()> {
     let more = unlisted::reach(nodes, fleet.machines.first(), overview, options, output)?;
-    let (direct, indirect): (Vec<_>, Vec<_>) =
-        more.machines.iter().partition(|machine| machine.connection.address.is_some());
+    // A machine that has returned under its own host may use a jump host of the SSH configuration.
+    let is_direct = |machine: &&Machine| {
+        machine.connection.address.is_some() || machine.target.host.parse::<IpAddr>().is_err()
+    };
+    let (direct, indirect): (Vec<_>, Vec<_>) = more.machines.iter().partition(is_direct);
     fleet.indirect.extend(indirect.iter().map(|machine| machine.survey.machine_id.clone()));
     remembered::learn(options, &direct);
     fleet.machines.extend(more.machines);

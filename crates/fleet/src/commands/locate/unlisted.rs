@@ -35,6 +35,31 @@ struct Attempt<'a> {
     errors: Vec<anyhow::Error>,
 }
 
+impl Attempt<'_> {
+    /// The host, and its name in `known_hosts` behind a gateway. Other clusters and later machines can have the same address.
+    fn key_alias(&self) -> Option<(String, String)> {
+        let id = &self.view.machine_id;
+        let is_valid = !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+        is_valid.then(|| (self.target.host.clone(), format!("corediscover-{id}")))
+    }
+}
+
+/// Whether a connected machine is this member. Without the scheduler, only its name is known.
+fn is_machine(machine: &Machine, node: &str, view: &MachineView) -> bool {
+    if view.machine_id.is_empty() {
+        machine.node().as_deref() == Some(node)
+    } else {
+        machine.survey.machine_id == view.machine_id
+    }
+}
+
+/// Tries the host under which the workstation knew the machine before it left.
+fn reach_departed(attempt: &Attempt<'_>, options: &MachineOptions, settings: &Settings) -> Option<Machine> {
+    let host = options.remembered.as_ref()?.entry.departed.get(attempt.node)?;
+    let machine = Machine::reach(&Target::parse(host).ok()?, settings).ok()?;
+    is_machine(&machine, attempt.node, attempt.view).then_some(machine)
+}
+
 /// `gateway` is a connected machine of the cluster, whose host key has been verified.
 pub(in crate::commands) fn reach(
     nodes: &[&str],
@@ -64,12 +89,19 @@ pub(in crate::commands) fn reach(
     }
     let mut settings = options.settings()?;
     restore_at_signals()?;
+    pending.retain(|attempt| {
+        let returned = reach_departed(attempt, options, &settings);
+        let is_pending = returned.is_none();
+        reached.machines.extend(returned);
+        is_pending
+    });
     // The user's own jump host applies to all machines.
     match gateway.filter(|_| options.tunnel.is_none()) {
         None => try_route(&mut pending, &mut reached, gateway, &settings, output),
         Some(jump) => {
             for tunnel in routes(jump, overview) {
-                settings.config = settings.config.with_tunnel(tunnel);
+                let aliases = tunnel.iter().flat_map(|_| &pending).filter_map(Attempt::key_alias).collect();
+                settings.config = settings.config.with_tunnel(tunnel).with_key_aliases(aliases);
                 try_route(&mut pending, &mut reached, gateway, &settings, output);
             }
         }
@@ -127,7 +159,7 @@ fn try_route(
             ));
             Machine::reach(&attempt.target, settings)
         });
-        match result.and_then(|machine| check_identity(machine, attempt.view)) {
+        match result.and_then(|machine| check_identity(machine, attempt.node, attempt.view)) {
             Ok(machine) => reached.machines.push(machine),
             Err(error) => {
                 attempt.errors.push(error);
@@ -157,8 +189,8 @@ fn confirm_key(unknown: &UnknownHostKey, address: &str, gateway: &Machine) -> an
 }
 
 /// A private address can belong to an unrelated machine in the workstation's own network.
-fn check_identity(machine: Machine, view: &MachineView) -> anyhow::Result<Machine> {
-    if machine.survey.machine_id == view.machine_id {
+fn check_identity(machine: Machine, node: &str, view: &MachineView) -> anyhow::Result<Machine> {
+    if is_machine(&machine, node, view) {
         return Ok(machine);
     }
     Err(fault(

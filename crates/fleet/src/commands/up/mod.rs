@@ -6,6 +6,7 @@ mod completion;
 mod federation;
 mod firewall;
 mod installation;
+mod members;
 mod network;
 mod preparation;
 mod proof;
@@ -46,11 +47,11 @@ use super::binaries::Binaries;
 use super::connected::Fleet;
 use super::formed::until_formed;
 use super::machines::MachineOptions;
+use super::remembered;
 use super::scheduled::setup;
-use super::{locate, remembered};
 use crate::Machine;
 use crate::model::addresses::{AddressChoice, InvalidChoice};
-use crate::model::formation::{self, Expected, Facts, Part, Plan, RequestedSettings};
+use crate::model::formation::{self, Expected, Facts, Part, Plan, Refusal, RequestedSettings};
 
 /// Options of `fleet up`. The command's help describes the flags with the same names.
 pub struct Options {
@@ -83,7 +84,7 @@ pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Con
     let wait = options.wait;
     let binaries = Binaries::read(&options.binary)?;
     let restore = Restore::prepare(machines, &mut options, output)?;
-    let mut fleet = reach(machines, &options, output)?;
+    let mut fleet = members::reach(machines, &options, output)?;
     let all: Vec<usize> = (0..fleet.machines.len()).collect();
     let (mut facts, rings) = read_state(&mut fleet, &all, output)?;
     AddressChoice::apply(&options.advertise, &mut facts).map_err(invalid_choice)?;
@@ -212,43 +213,17 @@ fn first_plan(
     output: &mut dyn Console,
 ) -> anyhow::Result<Plan> {
     formation::plan(facts, &options.settings).or_else(|refusal| {
+        if let (Refusal::Clusters { one, other, .. }, Some(name)) = (&refusal, machines.named_cluster()) {
+            return Err(fault(
+                format!("nothing was changed: {one} and {other} belong to different clusters, but only `{name}` is selected"),
+                "omit the machine of the other cluster",
+            ));
+        }
         let targets = fleet.targets();
         copy_next_key(fleet, &refusal, facts, rings, output)?;
         upgrade_first(fleet, &refusal, facts, (machines, &targets), output);
         Err(refused(refusal, machines, &targets))
     })
-}
-
-/// Connects to the selected machines. Blank hosts are added to the cluster that a flag or the environment has named, so its
-/// members are included.
-fn reach(machines: &MachineOptions, options: &Options, output: &mut dyn Console) -> anyhow::Result<Fleet> {
-    let mut fleet = Fleet::reach_hosts("up", &options.hosts, machines, output)?;
-    let are_blank = fleet.failed.is_empty() && !fleet.machines.iter().any(Machine::has_agent);
-    if let Some(cluster) = machines.named_cluster().filter(|_| are_blank && options.restore.is_none()) {
-        let mut others = machines.remembered_targets()?;
-        others.targets.retain(|other| {
-            !fleet.machines.iter().any(|machine| remembered::is_same_host(&machine.target, other))
-        });
-        if !others.targets.is_empty() {
-            let mut members = Fleet::reach_available(&others, machines, output)?;
-            if members.machines.is_empty() {
-                return Err(fault(
-                    format!("nothing was changed: no member of the cluster `{cluster}` is reachable"),
-                    format!(
-                        "if that cluster is lost, rebuild it with --restore, or run `corediscover cluster forget {}` \
-                         and start a new one",
-                        quote(cluster)
-                    ),
-                ));
-            }
-            locate::add_unlisted(&mut members, machines, output)?;
-            members.machines.append(&mut fleet.machines);
-            fleet = members;
-        }
-    }
-    // The members' units do not change, so a member that is down misses nothing but an upgrade.
-    fleet.excuse_down();
-    Ok(fleet)
 }
 
 fn invalid_choice(error: InvalidChoice) -> anyhow::Error {

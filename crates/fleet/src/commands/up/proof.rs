@@ -68,7 +68,8 @@ impl Proof<'_> {
 
     /// Returns a note if only the containers that the operator starts by hand cannot resolve names.
     fn names(&self, facts: &Facts, machine: &Machine) -> anyhow::Result<Option<String>> {
-        if !facts.resolved && self.runs_applications {
+        let runs_applications = self.runs_applications || machine.has_restricted_proxy()?;
+        if !facts.resolved && runs_applications {
             return Err(fault(
                 "applications cannot run there, because systemd-resolved does not run",
                 "run the command again with --install-packages, or install and start it yourself",
@@ -103,13 +104,17 @@ impl Proof<'_> {
                     format!("{flag}run this there as root, and repeat the command: {fix}"),
                 ))
             }
-            (Some(cause), Some(fix)) if self.runs_applications => Ok(Some(format!(
+            (Some(cause), Some(fix)) if runs_applications => Ok(Some(format!(
                 "applications resolve names, but your other containers do not: {cause}. If they need to, run there as root: {fix}"
             ))),
             (Some(cause), Some(fix)) => {
                 Ok(Some(format!("warning: {problem}: {cause}. Run there as root: {fix}")))
             }
-            (None, _) if self.runs_applications => Err(fault(
+            (Some(result), None) if result != ResolverStatus::FOUND => Err(fault(
+                format!("{problem}: {result}"),
+                "`corediscover fleet doctor` shows the cause and the fix",
+            )),
+            (None, _) if runs_applications => Err(fault(
                 format!("{problem}: systemd-resolved does not serve them"),
                 "`corediscover fleet doctor` shows the cause and the fix",
             )),

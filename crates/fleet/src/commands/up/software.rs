@@ -48,9 +48,10 @@ impl<'a> Installations<'a> {
         consent: Consent,
         output: &mut dyn Console,
     ) -> anyhow::Result<Self> {
-        // A member may lack Docker on purpose, so an upgrade does not ask about it again.
+        // A member may lack Docker on purpose. It gets it only from a command that has the flag, and adds no machine.
+        let completes_members = consent == Consent::Given && !needs.iter().any(|need| need.is_new);
         let is_relevant =
-            |need: &Need<'_>| need.is_new || consent == Consent::Given || !need.missing.required.is_empty();
+            |need: &Need<'_>| need.is_new || completes_members || !need.missing.required.is_empty();
         needs.retain(|need| !need.missing.all.is_empty() && is_relevant(need));
         let (mut possible, mut unmet): (Vec<_>, Vec<_>) = needs.into_iter().partition(Need::can_be_met);
         // There is no point in asking if another machine makes the command fail anyway.

@@ -29,11 +29,11 @@ impl<'a> Uploads<'a> {
     ) -> anyhow::Result<Self> {
         let binaries: Vec<Option<&Binary>> =
             fleet.machines.iter().map(|machine| available.of(machine)).collect();
-        let keeps_own = |(number, binary): (usize, &Option<&Binary>)| {
+        let keeps_own = |(number, binary): (usize, Option<&Binary>)| {
             let is_named = binary.is_some_and(|binary| binary.named.is_some());
             keeps_program(plan, number, &facts[number], is_named, VERSION)
         };
-        let uploads = Self { keeps: binaries.iter().enumerate().map(keeps_own).collect(), binaries };
+        let uploads = Self { keeps: binaries.iter().copied().enumerate().map(keeps_own).collect(), binaries };
         available.require(uploads.receivers().map(|number| &fleet.machines[number]))?;
         available.check_used(&fleet.machines, output)?;
         let loses_settings = |&number: &usize| {

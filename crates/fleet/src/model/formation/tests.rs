@@ -201,7 +201,7 @@ fn rejects_setting_that_differs_from_members_with_a_hint() {
     };
     let more = [&members[..], &[blank(4), blank(5)]].concat();
     for (asked, want, way) in [
-        (asked("5", "", "", ""), message("--servers", "3", "5"), "`corediscover operator servers set 5` "),
+        (asked("5", "", "", ""), message("--servers", "3", "5"), "`corediscover operator servers set 5`"),
         (
             asked("", "east", "", ""),
             message("--datacenter", "dc1", "east"),
@@ -274,8 +274,7 @@ fn a_machine_behind_a_forwarded_port_needs_an_advertise_address() {
     check(
         &[behind(1), behind(2)],
         None,
-        "the address where the other machines can reach host-1 is not known: set it in the --machines file, \
-         as in `host-1 advertise=10.0.0.1`",
+        "the address where the other machines can reach host-1 is not known: set it with a flag such as `--advertise host-1=10.0.0.1`",
     );
     let message = |number: u8| Facts { advertise: Some([172, 28, 128, number].into()), ..behind(number) };
     check(&[message(3), message(4)], None, "server client join 172.28.128.3");
@@ -290,8 +289,7 @@ fn does_not_advertise_a_link_local_address() {
     check(
         &[near(1), near(2)],
         None,
-        "the address where the other machines can reach host-1 is not known: set it in the --machines file, \
-         as in `host-1 advertise=10.0.0.1`",
+        "the address where the other machines can reach host-1 is not known: set it with a flag such as `--advertise host-1=10.0.0.1`",
     );
     // An existing member already advertises a different address.
     let there =
