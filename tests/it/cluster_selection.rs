@@ -187,3 +187,12 @@ fn commands_of_compose_suggest_those_of_app() {
     let errors = Workstation::new().errors("corediscover logs -f web");
     assert!(errors.contains("hint: run `corediscover app logs -f web`"), "{errors}");
 }
+
+#[test]
+fn host_of_two_clusters_needs_the_name_of_one() {
+    let workstation = Workstation::new();
+    let share = "sed -i \"s/$P/$S/\" .config/corediscover/clusters.json";
+    let errors = workstation.errors(&format!("{share}; COREDISCOVER_CLUSTER= corediscover fleet down $S"));
+    assert!(errors.contains("is remembered for several clusters: production, staging"), "{errors}");
+    workstation.assert_reaches(&workstation.staging, "corediscover fleet down --cluster staging $S");
+}

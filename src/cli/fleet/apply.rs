@@ -68,7 +68,7 @@ fn given(args: &Args, output: &mut Output) -> anyhow::Result<FullDraft> {
             .map_err(|error| error.context(Usage("invalid value of --set")))?;
         if let Some(name) = one.only_at_setup().first() {
             let advice = match *name {
-                "servers" => "run `corediscover operator servers set N` on one of the machines instead",
+                "servers" => "run `corediscover operator servers set N` instead",
                 "secure" => "run `corediscover fleet secure` instead, with --undo to turn secure mode off",
                 "retry_join_wan" | "advertise_wan" | "translate_wan_addrs" | "primary_datacenter" => {
                     "pass it as a flag to `corediscover fleet up`, or change it in the machines' user-data"

@@ -132,9 +132,13 @@ fn owner<'a>(
     if named.is_some_and(|name| owners.contains(&name)) {
         owners.retain(|name| Some(*name) == named);
     }
-    if owners.len() > 1 {
+    let is_shared = |target: &Target| {
+        owners.iter().filter_map(|name| clusters.get(name)).filter(|entry| entry.has_host(target)).count() > 1
+    };
+    if let Some(target) = targets.iter().find(|target| is_shared(target)) {
         return Err(ambiguous(&format!(
-            "these hosts are remembered for several clusters: {}",
+            "{} is remembered for several clusters: {}",
+            target.name,
             owners.join(", ")
         )));
     }

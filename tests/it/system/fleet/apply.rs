@@ -110,7 +110,7 @@ fn unchangeable_settings_are_rejected_before_contacting_any_machine() {
     let user = User::new();
     let host = unused_address().to_string();
     for (set, expected) in [
-        ("servers=5", "corediscover operator servers set N"),
+        ("servers=5", &*format!("`corediscover operator servers set --machines {host} N`")),
         ("datacenter=b", "needs a separate cluster"),
         ("binary=path=/opt/x", "user-data of new machines"),
         ("dns-port=0", "not a valid port"),

@@ -170,8 +170,8 @@ fn replaces_directive_warns_and_leaves_both_units_running() {
     let new = site.unit("new.service", &format!("{SLEEPS}[X-Fleet]\nReplaces=old.service\n"));
     let (code, _, stderr) = site.fleet(&["start", &new]);
     let warning = "warning: new.service: Replaces= has no effect, so old.service keeps running. \
-                   To stop it, run `corediscover fleet stop old.service`";
-    assert!(code == 0 && stderr.contains(warning), "{stderr}");
+                   To stop it, run `corediscover fleet stop --machines ";
+    assert!(code == 0 && stderr.contains(warning) && stderr.contains(" old.service`"), "{stderr}");
     let units = site.run_ok(&["list-units", "--no-legend", "--fields", "unit,active"]);
     for unit in ["new", "old"] {
         assert!(units.contains(&format!("{unit}.service\tactive\n")), "{units}");
