@@ -196,14 +196,7 @@ fn getting_started_deploys_updates_and_removes_an_application() {
     }
     let page = include_str!("../../docs/getting-started.md");
     let blocks = shell_blocks(page);
-    let (create, rest) = blocks.split_first().unwrap();
-    run_shell(&site.workstation, create);
-    // On a slow machine, `fleet up` may return while this unit is still restarting dockerd.
-    for machine in &site.machines {
-        until_resolver_is(machine, "active");
-    }
-    let export = create.lines().find(|line| line.starts_with("export ")).unwrap();
-    let output = run_shell(&site.workstation, &format!("{export}\n{}", rest.concat()));
+    let output = run_shell(&site.workstation, &blocks.concat());
     let lines = |start: &str| output.lines().filter(|line| line.starts_with(start)).count();
     assert_eq!(["Hello from ", "Welcome from ", "This is the API"].map(lines), [1; 3], "{output}");
     assert!(page.contains(include_str!("../../examples/hello/compose.yaml")));

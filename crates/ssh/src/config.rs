@@ -197,7 +197,7 @@ mod tests {
             home: None,
             user: "me".to_owned(),
             tunnel: None,
-            key_aliases: BTreeMap::new(),
+            key_aliases: [].into(),
         }
     }
 

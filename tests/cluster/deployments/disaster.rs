@@ -132,8 +132,8 @@ fn destroyed_cluster_returns_from_a_scheduled_snapshot() {
     assert_eq!(blank[1].shell(&format!("CONSUL_HTTP_TOKEN={token} corediscover kv get counter")), "41");
     assert_eq!(blank[1].shell("curl -s -o /dev/null -w '%{http_code}' 127.0.0.1:8500/v1/kv/counter"), "403");
 
-    assert_has(&output, "`corediscover app -p shop move --without-data db HOST`");
-    assert_has(&output, "`corediscover deploy -p shop`");
+    assert_has(&output, "`corediscover app --cluster default -p shop move --without-data db HOST`");
+    assert_has(&output, "`corediscover deploy --cluster default -p shop`");
     assert!(
         blank.iter().all(|machine| machine.shell("docker volume ls -q").is_empty()),
         "the database must wait"

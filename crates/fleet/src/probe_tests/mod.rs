@@ -22,7 +22,7 @@ fn run(script: &str, change: &str) -> Vec<u8> {
     // Every absolute path is redirected into the temporary directory.
     let mut script = script.to_owned();
     for directory in ["etc", "lib", "opt", "proc", "run", "sys", "usr", "var"] {
-        for before in ['\n', ' ', '"', '='] {
+        for before in ['\n', ' ', '"', '=', '>'] {
             script = script.replace(&format!("{before}/{directory}"), &format!("{before}$ROOT/{directory}"));
         }
     }
@@ -112,4 +112,35 @@ fn the_installation_is_read() {
     assert_eq!(installation.systemd, Some(252));
     assert_eq!(installation.old_units, [TEMPLATE]);
     assert_eq!(installation.settings_with(true).unwrap(), "dns_port: 8601\nsecure: true\n");
+}
+
+/// Runs the script on a machine whose only active unit is `updater`. Returns its output, its calls of systemctl, and `files`.
+fn coordinate_reboots(updater: &str, change: &str, files: &str) -> String {
+    let machine = format!(
+        r#"for tool in mkdir install; do ln -s "$(command -v $tool)" bin/; done
+        echo 'case $* in is-active*{updater}*) ;; is-active*) exit 3 ;; *) echo "systemctl $*" ;; esac' | fake bin/systemctl
+        {change}"#
+    );
+    let script = format!("{}cat /dev/null {files}", include_str!("../scripts/coordinate-reboots.sh"));
+    String::from_utf8(run(&script, &machine)).unwrap()
+}
+
+#[test]
+fn updaters_take_the_reboot_lock_unless_the_operator_has_configured_them() {
+    let output =
+        coordinate_reboots("locksmithd", "", "/etc/systemd/system/locksmithd.service.d/corediscover.conf");
+    assert!(
+        output.contains("enable --quiet corediscover-reboot.service\nsystemctl stop locksmithd"),
+        "{output}"
+    );
+    assert!(output.contains("ConditionPathExists=!"), "{output}");
+    assert_eq!(coordinate_reboots("locksmithd", "put etc/flatcar/update.conf REBOOT_STRATEGY=off", ""), "");
+
+    let output = coordinate_reboots("zincati", "", "/run/zincati/config.d/50-corediscover.toml");
+    assert!(
+        output.contains("restart zincati.service") && output.contains("strategy = \"fleet_lock\""),
+        "{output}"
+    );
+    assert_eq!(coordinate_reboots("zincati", "put etc/zincati/config.d/own.toml 'strategy = 1'", ""), "");
+    assert_eq!(coordinate_reboots("nothing", "", ""), "");
 }
