@@ -204,13 +204,15 @@ impl Suggested<'_> {
                 .and_then(|name| self.flag(name))
                 .is_some_and(|flag| flag.get_action().takes_values())
         };
-        let previous = std::iter::once(&"").chain(self.arguments);
-        HOST_COMMANDS.contains(&self.command.get_name())
-            && self
-                .arguments
-                .iter()
-                .zip(previous)
-                .any(|(word, previous)| !word.starts_with('-') && !takes_value(previous))
+        let is_flag_value = |at: usize| at > 0 && takes_value(self.arguments[at - 1]);
+        let first =
+            (0..self.arguments.len()).find(|at| !self.arguments[*at].starts_with('-') && !is_flag_value(*at));
+        let Some(first) = first else { return false };
+        // Flags may precede the subcommand.
+        match self.command.find_subcommand(self.arguments[first]) {
+            Some(command) => Suggested { command, arguments: &self.arguments[first + 1..] }.lists_hosts(),
+            None => HOST_COMMANDS.contains(&self.command.get_name()),
+        }
     }
 }
 
@@ -244,6 +246,10 @@ mod tests {
             (
                 "run: corediscover fleet doctor",
                 "run: corediscover fleet doctor --machines a,b --ssh-user core",
+            ),
+            (
+                "`corediscover fleet --accept-new up c`",
+                "`corediscover fleet --ssh-user core --accept-new up c`",
             ),
             ("`corediscover fleet up HOST...`", "`corediscover fleet up --ssh-user core HOST...`"),
         ] {
