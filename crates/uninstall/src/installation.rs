@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use corediscover_agent::config::node_name::saved_name;
 use corediscover_host::hint::fault;
 use corediscover_host::runtime::block_on;
 use corediscover_host::{machine_id, program, unit_files};
@@ -43,13 +44,16 @@ pub(crate) fn installed_units() -> anyhow::Result<Vec<&'static str>> {
     Ok(units)
 }
 
-/// Returns the local agent's node name, according to its unit.
+/// Returns the local agent's node name: the one in its unit, the one that it has saved, or the host name.
 pub(crate) fn node_name() -> String {
     let configured = unit_files::find(AGENT).and_then(|unit| flag_in_unit(&unit.text, "node"));
     let is_id = configured.as_deref() == Some("%m");
     let id = || machine_id::read(Path::new(machine_id::MACHINE_ID_FILE)).ok().map(|id| id.to_string());
     let configured = if is_id { id() } else { configured };
-    configured.unwrap_or_else(|| rustix::system::uname().nodename().to_string_lossy().into_owned())
+    let saved = || saved_name(&data_dir()).ok().flatten();
+    configured
+        .or_else(saved)
+        .unwrap_or_else(|| rustix::system::uname().nodename().to_string_lossy().into_owned())
 }
 
 /// Returns the agent's data directory, according to its unit.

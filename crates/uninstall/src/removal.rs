@@ -21,6 +21,8 @@ pub(crate) fn remove_units(units: &[&str], purge: bool, console: &mut dyn Consol
     if !units.is_empty() {
         systemctl(&[&["disable", "--now"], units].concat())?;
     }
+    let (had_locksmithd, had_zincati) =
+        (Path::new(LOCKSMITHD_DROP_IN).exists(), Path::new(ZINCATI_SETTINGS).exists());
     // Do this even if no units remain: an earlier run may have been interrupted after removing them.
     remove_settings(console)?;
     for unit in KNOWN {
@@ -30,6 +32,13 @@ pub(crate) fn remove_units(units: &[&str], purge: bool, console: &mut dyn Consol
         }
     }
     systemctl(&["daemon-reload"])?;
+    // The machine would otherwise never reboot after an update again.
+    if had_locksmithd {
+        systemctl(&["start", "locksmithd.service"])?;
+    }
+    if had_zincati {
+        systemctl(&["try-restart", "zincati.service"])?;
+    }
     if !units.is_empty() {
         // systemctl may report an error for units that are not in the failed state; ignore it.
         drop(systemctl(&[&["reset-failed"], units].concat()));
@@ -39,11 +48,13 @@ pub(crate) fn remove_units(units: &[&str], purge: bool, console: &mut dyn Consol
 
 /// The agent's drop-in and the other files with which `fleet up` makes Flatcar and Fedora CoreOS take the reboot lock.
 const REBOOTS_DROP_IN: &str = "corediscover-reboots.conf";
+const LOCKSMITHD_DROP_IN: &str = "/etc/systemd/system/locksmithd.service.d/corediscover.conf";
+const ZINCATI_SETTINGS: &str = "/run/zincati/config.d/50-corediscover.toml";
 const REBOOTS_FILES: [&str; 4] = [
-    "/etc/systemd/system/locksmithd.service.d/corediscover.conf",
+    LOCKSMITHD_DROP_IN,
     "/etc/corediscover/agent.d/zincati.hcl",
     "/etc/corediscover/zincati.toml",
-    "/run/zincati/config.d/50-corediscover.toml",
+    ZINCATI_SETTINGS,
 ];
 
 /// Removes the settings that `fleet` wrote, which would otherwise override the flags of units that are

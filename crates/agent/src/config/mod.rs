@@ -25,7 +25,7 @@ mod image;
 mod keys;
 mod log;
 mod machine;
-pub(crate) mod node_name;
+pub mod node_name;
 mod paths;
 mod secure;
 mod settings;

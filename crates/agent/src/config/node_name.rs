@@ -27,7 +27,8 @@ pub(super) fn default_name(
     Ok(saved)
 }
 
-pub(crate) fn saved_name(data_dir: &Path) -> anyhow::Result<Option<String>> {
+/// The name under which the node was last registered.
+pub fn saved_name(data_dir: &Path) -> anyhow::Result<Option<String>> {
     let path = data_dir.join(NODE_NAME_FILE);
     match bounded::read_to_string(&path) {
         Ok(text) => Ok(text.lines().next().filter(|name| !name.trim().is_empty()).map(str::to_owned)),
