@@ -33,7 +33,7 @@ impl Software {
         }
     }
 
-    /// The distribution's packages. They are empty if it has none, and for a program that is part of systemd there.
+    /// The distribution's packages, the main one first. They are empty if it has none, and for a program that is part of systemd there.
     fn packages(self, family: Family) -> &'static [&'static str] {
         use Family::{Arch, Debian, Fedora, RedHat, Suse, Unknown};
         match (self, family) {
@@ -95,6 +95,8 @@ pub(crate) struct System {
     /// The services that are installed, even if they do not run.
     installed: BTreeSet<Software>,
     pub(crate) has_ufw: bool,
+    /// Whether Docker runs as a snap, which has no `docker.service` and cannot read files outside the home directories.
+    pub(crate) has_snap_docker: bool,
     /// The TCP ports on which something listens, with the name of the program if it is known.
     pub(crate) listeners: BTreeMap<u16, Option<String>>,
     /// Whether the operator has customised the proxy's unit, which may change its ports.
@@ -104,8 +106,14 @@ pub(crate) struct System {
 impl System {
     pub(crate) fn read(output: &str) -> Self {
         let report = Report::parse(output.as_bytes());
+        let unfinished = report.text("unfinished");
+        let is_finished = |software: &Software| {
+            let packages = software.packages(Family::Debian);
+            !unfinished.split_whitespace().any(|word| packages.first() == Some(&word))
+        };
         let select = |fields: &[(&str, Software)]| {
-            fields.iter().filter(|(field, _)| report.has(field)).map(|(_, software)| *software).collect()
+            let found = fields.iter().filter(|(field, _)| report.has(field));
+            found.map(|(_, software)| *software).filter(is_finished).collect()
         };
         Self {
             family: family(&report),
@@ -120,6 +128,7 @@ impl System {
             ]),
             installed: select(&[("dockerd", Software::Docker), ("resolved-unit", Software::Resolver)]),
             has_ufw: report.has("ufw"),
+            has_snap_docker: report.has("snap-docker"),
             listeners: listeners(&report.text("listeners"), &report.text("listening-programs")),
             has_proxy_drop_in: report.has("proxy-drop-in"),
         }
@@ -241,6 +250,14 @@ mod tests {
         let missing = stopped.missing(Features::default());
         assert_eq!(names(&missing.all), "Docker, systemd-resolved");
         assert_eq!(stopped.packages(&missing), [""; 0]);
+    }
+
+    #[test]
+    fn interrupted_installation_is_completed() {
+        let unfinished = ("unfinished", "unpacked docker.io\nhalf-configured ca-certificates\n");
+        let fields = ["apt-get", "dockerd", "resolved", "uses-resolved"].map(|name| (name, ""));
+        let system = System::read(&output_of(&[&fields[..], &[unfinished]].concat()));
+        assert_eq!(system.packages(&system.missing(Features::default())), ["docker.io", "ca-certificates"]);
     }
 
     #[test]

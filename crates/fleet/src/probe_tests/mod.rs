@@ -135,6 +135,8 @@ fn updaters_take_the_reboot_lock_unless_the_operator_has_configured_them() {
     );
     assert!(output.contains("ConditionPathExists=!"), "{output}");
     assert_eq!(coordinate_reboots("locksmithd", "put etc/flatcar/update.conf REBOOT_STRATEGY=off", ""), "");
+    let window = "put etc/systemd/system/locksmithd.service.d/own.conf Environment=LOCKSMITHD_REBOOT_WINDOW_START=04:00";
+    assert_eq!(coordinate_reboots("locksmithd", window, ""), "");
 
     let output = coordinate_reboots("zincati", "", "/run/zincati/config.d/50-corediscover.toml");
     assert!(

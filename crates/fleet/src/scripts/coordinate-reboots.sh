@@ -7,7 +7,11 @@ units=/etc/systemd/system
 agent=$units/corediscover-agent.service.d
 reboot_unit=$(cat)
 
-if systemctl is-active --quiet locksmithd.service && ! grep -qs '^REBOOT_STRATEGY=' /etc/flatcar/update.conf; then
+is_locksmithd_configured() {
+  grep -Eqs '^[^#]*REBOOT_(STRATEGY|WINDOW)' /etc/flatcar/update.conf $units/locksmithd.service.d/*.conf
+}
+
+if systemctl is-active --quiet locksmithd.service && ! is_locksmithd_configured; then
   mkdir -p $units/locksmithd.service.d $agent
   printf '%s\n' "$reboot_unit" >$units/corediscover-reboot.service
   printf '[Unit]\nConditionPathExists=!%s\n' $units/corediscover-reboot.service >$units/locksmithd.service.d/corediscover.conf

@@ -18,6 +18,8 @@ unlocked() {
   done
 }
 is_available() { apt-cache policy "$1" | grep -q 'Candidate: [0-9]'; }
+# The proxy starts its own HAProxy.
+disable_haproxy() { case " $* " in *' haproxy '*) systemctl disable --now --quiet haproxy.service ;; esac; }
 
 # A repository that fails matters only if it has one of the packages.
 unlocked apt-get update
@@ -35,7 +37,8 @@ install "$@" || {
   grep -q 'dpkg was interrupted' "$log" && unlocked dpkg --force-confold --configure -a && install "$@"
 } || {
   { echo "$update_errors"; tail -n 10 "$log"; } | grep . >&2
+  # A later run would not install HAProxy again, and so never disable it.
+  disable_haproxy "$@" 2>/dev/null
   exit 1
 }
-# The proxy starts its own HAProxy.
-case " $* " in *' haproxy '*) systemctl disable --now --quiet haproxy.service ;; esac
+disable_haproxy "$@"

@@ -50,6 +50,22 @@ impl Firewalls {
         Self { machines, ports: ports.to_vec(), may_change }
     }
 
+    /// The rules name each peer, so they are incomplete unless the command reaches all members.
+    pub(super) fn warn_about_absent(&self, down: &[String], facts: &[Facts], output: &mut dyn Console) {
+        let is_connected = |address| facts.iter().any(|facts| facts.advertised() == Some(address));
+        let unlisted =
+            facts.iter().flat_map(|facts| &facts.members).filter(|member| !is_connected(member.address));
+        let absent: BTreeSet<String> =
+            unlisted.map(|member| member.address.to_string()).chain(down.iter().cloned()).collect();
+        if !self.machines.is_empty() && !absent.is_empty() {
+            output.note(&format!(
+                "warning: ufw may separate the new machines from {}, which this command does not reach\n\
+                 hint: once all members are running, repeat `fleet up` for all of them with --open-ports",
+                Vec::from_iter(absent).join(", ")
+            ));
+        }
+    }
+
     /// Admits all candidate addresses, because the test has yet to find those that work.
     pub(super) fn open(
         &self,

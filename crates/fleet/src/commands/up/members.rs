@@ -20,7 +20,7 @@ pub(super) fn reach(
         Some(cluster) => reach_with_members(cluster, machines, &options.hosts, output)?,
         None => Fleet::reach_hosts("up", &options.hosts, machines, output)?,
     };
-    // The members' units do not change, so a member that is down misses nothing but an upgrade.
+    // The members' units do not change, so a member that is down misses only an upgrade and the rules for ufw.
     fleet.excuse_down();
     Ok(fleet)
 }

@@ -61,6 +61,7 @@ impl Preparation<'_> {
         );
         let systems: Vec<System> = systems.into_iter().map(|(_, system)| system).collect();
         self.check_proxy_ports(fleet, facts, &systems)?;
+        self.check_snap_docker(facts, &systems, output)?;
         let needs = all.iter().map(|number| self.need(*number, &facts[*number], &systems[*number])).collect();
         let installations = Installations::choose(needs, self.options.install_packages, output)?;
 
@@ -74,6 +75,9 @@ impl Preparation<'_> {
         let guarded = all.iter().filter(|number| systems[**number].has_ufw).map(guarded).collect();
         let adds_machines = all.iter().any(|number| self.is_new(*number));
         let firewalls = Firewalls::choose(guarded, &ports, adds_machines, self.options.open_ports, output);
+        if adds_machines {
+            firewalls.warn_about_absent(&fleet.down, facts, output);
+        }
         let participants = Participant::all(facts, self.plan);
         firewalls.open(fleet, facts, &participants, output)?;
         let test = AddressTest { fleet, facts, uploads: self.uploads, ports: &ports, firewalls: &firewalls };
@@ -115,6 +119,33 @@ impl Preparation<'_> {
             applications: self.runs_applications && (is_new || !facts.has_proxy()),
         };
         Need { number, name: facts.name.clone(), is_new, system, missing: system.missing(features) }
+    }
+
+    /// Refuses applications on a new machine whose Docker is a snap. The discovery of its containers still works.
+    fn check_snap_docker(
+        &self,
+        facts: &[Facts],
+        systems: &[System],
+        output: &mut dyn Console,
+    ) -> anyhow::Result<()> {
+        const ADVICE: &str = "remove it with `snap remove docker`, which also removes its containers and volumes, and run the \
+                              command again with --install-packages";
+        let affected =
+            (0..facts.len()).filter(|number| self.is_new(*number) && systems[*number].has_snap_docker);
+        let names = affected.map(|number| facts[number].name.as_str()).collect::<Vec<_>>().join(", ");
+        if names.is_empty() {
+            return Ok(());
+        }
+        if self.runs_applications {
+            return Err(fault(
+                format!("nothing was changed: applications cannot use the Docker snap on {names}"),
+                ADVICE,
+            ));
+        }
+        output.note(&format!(
+            "warning: the Docker snap on {names} ignores /etc/docker/daemon.json, so its containers cannot resolve the cluster's names"
+        ));
+        Ok(())
     }
 
     /// Refuses a new proxy whose port is taken. It may wait for a container of Compose, which an adoption stops.

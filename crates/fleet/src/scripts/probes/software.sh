@@ -6,11 +6,17 @@ has_unit() { [ -e "/usr/lib/systemd/system/$1" ] || [ -e "/lib/systemd/system/$1
 field os-release; cat /etc/os-release 2>/dev/null
 # The packages of an image-based system, such as Fedora CoreOS, cannot change while it runs.
 if [ ! -e /run/ostree-booted ]; then
-  for manager in apt-get dnf zypper pacman; do has $manager && field $manager; done
+  # openSUSE can have a wrapper that is called apt-get.
+  has apt-get && has dpkg-query && field apt-get
+  for manager in dnf zypper pacman; do has $manager && field $manager; done
 fi
+# After an interrupted installation, the programs exist but cannot run.
+field unfinished; dpkg-query --show --showformat='${db:Status-Status} ${Package}\n' 2>/dev/null |
+  grep -E '^(half-installed|unpacked|half-configured) '
 
 { [ -S /var/run/docker.sock ] || has podman; } && field engine
 has dockerd && field dockerd
+systemctl is-active --quiet snap.docker.dockerd.service && field snap-docker
 systemctl is-active --quiet systemd-resolved.service && field resolved
 has_unit systemd-resolved.service && field resolved-unit
 { grep -qs '^nameserver[[:space:]]*127\.0\.0\.5[34]' /etc/resolv.conf || grep -qs '^hosts:[^#]*resolve' /etc/nsswitch.conf; } &&
