@@ -90,3 +90,19 @@ pub(crate) enum Request {
     /// Ends the listener. The response is `null`.
     Stop,
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::{Outcome, Request};
+
+    #[test]
+    fn messages_of_version_1_are_read_and_written_unchanged() {
+        let text = include_str!("../../../../../tests/fixtures/address-test-1/messages.json");
+        let messages: Value = serde_json::from_str(text).unwrap();
+        let requests: Vec<Request> = serde_json::from_value(messages["Requests"].clone()).unwrap();
+        let outcomes: Vec<Outcome> = serde_json::from_value(messages["Outcomes"].clone()).unwrap();
+        assert_eq!(json!({"Requests": requests, "Outcomes": outcomes}), messages);
+    }
+}
