@@ -89,7 +89,8 @@ pub(super) fn is_consul(args: &[OsString]) -> bool {
 /// Rewrites the arguments into the form that clap expects.
 ///
 /// * When the binary is invoked as `fleetctl`, `registrator` or `consul-template`, it runs that command.
-/// * When the first argument is a flag, the command is `agent`: `docker run IMAGE -server -bootstrap`.
+/// * `--cluster` and `--machines` may precede the command that has them.
+/// * When the first argument is any other flag, the command is `agent`: `docker run IMAGE -server -bootstrap`.
 /// * In Consul-compatible commands, `-flag` means `--flag`, and a switch may have a value: `-stale=true`.
 ///
 /// # Errors
@@ -107,7 +108,10 @@ pub(super) fn normalise(args: Vec<OsString>) -> anyhow::Result<Vec<String>> {
     let named = NAMED_COMMANDS.iter().find(|(name, _)| program.as_deref() == Some(*name));
     if let Some((_, command)) = named {
         args.insert(1, (*command).to_owned());
-    } else if args.get(1).is_some_and(|first| is_agent_flag(first)) {
+    } else {
+        defer_selection(&mut args);
+    }
+    if args.get(1).is_some_and(|first| is_agent_flag(first)) {
         args.insert(1, "agent".to_owned());
     } else if let Some(first) = args.get_mut(1)
         && matches!(first.as_str(), "-v" | "-version" | "--version")
@@ -140,6 +144,32 @@ pub(super) fn normalise(args: Vec<OsString>) -> anyhow::Result<Vec<String>> {
         settle_switches(&mut args);
     }
     Ok(args)
+}
+
+/// Moves `--cluster` or `--machines` behind the subcommands that follow it, as in `kv --cluster prod get KEY`.
+fn defer_selection(args: &mut [String]) {
+    let Some(start) = args.iter().position(|arg| arg.starts_with('-')) else { return };
+    let length = match args[start].split_once('=') {
+        Some(("--cluster" | "--machines", _)) => 1,
+        None if matches!(args[start].as_str(), "--cluster" | "--machines") => 2,
+        _ => return,
+    };
+    let root = CommandLine::command();
+    let before =
+        args.iter().take(start).skip(1).try_fold(&root, |command, word| command.find_subcommand(word));
+    // `fleet` and `app` accept the flags in every position.
+    let Some(mut command) =
+        before.filter(|command| !command.get_arguments().any(|flag| flag.get_long() == Some("machines")))
+    else {
+        return;
+    };
+    let mut end = start + length;
+    while let Some(inner) = args.get(end).and_then(|word| command.find_subcommand(word)) {
+        (command, end) = (inner, end + 1);
+    }
+    if let Some(words) = args.get_mut(start..end) {
+        words.rotate_left(length);
+    }
 }
 
 /// Rewrites `--stale=true` to `--stale` and drops `--stale=false`, because clap's switches take no value. For
@@ -259,6 +289,15 @@ mod tests {
     fn check(typed: &str, read: &str) {
         let args = typed.split(' ').map(Into::into).collect();
         assert_eq!(normalise(args).unwrap().join(" "), read);
+    }
+
+    #[test]
+    fn cluster_may_be_selected_before_the_command() {
+        check("corediscover --cluster prod kv get a", "corediscover kv get --cluster prod a");
+        check("corediscover acl --machines=a,b token list", "corediscover acl token list --machines=a,b");
+        check("corediscover --cluster prod app ps", "corediscover app ps --cluster prod");
+        check("corediscover kv get --cluster prod put", "corediscover kv get --cluster prod put");
+        check("corediscover kv --cluster", "corediscover kv --cluster");
     }
 
     /// Checks that every flag with an environment variable accepts an empty value, which unit files use for
