@@ -141,7 +141,7 @@ impl RemoteArgs {
             credentials: Rc::new(NoToken),
         };
         let options = hints::select(options, Purpose::Machines, &[])?;
-        let cluster_id = options.remembered.as_ref().and_then(Remembered::id).map(str::to_owned);
+        let cluster_id = options.remembered.as_ref().and_then(Remembered::agent_id).map(str::to_owned);
         if !options.has_list() {
             let advice = "run `corediscover fleet up HOST...` on this computer, or `corediscover cluster add HOST` for an existing cluster";
             return Err(fault("no cluster is known", advice).context(Usage("the command needs machines")));
@@ -194,7 +194,11 @@ pub(super) fn advice() -> String {
     let flags: Vec<String> = remembered::names().iter().map(|name| format!("--cluster {name}")).collect();
     let flags =
         if flags.is_empty() { "--cluster NAME or --machines HOST".to_owned() } else { flags.join(" or ") };
-    format!("to reach a cluster over SSH, add {flags}")
+    let advice = format!("to reach a cluster over SSH, add {flags}");
+    match [CLUSTER_VARIABLE, MACHINES_VARIABLE].into_iter().find(|name| variable(name).is_some()) {
+        Some(name) => format!("{advice}, because this command ignores {name}"),
+        None => advice,
+    }
 }
 
 /// Explains why a command that works on its own machine has no flags for a cluster.

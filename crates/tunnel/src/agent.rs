@@ -167,7 +167,7 @@ fn with_terminal_guard<T>(log_in: impl FnOnce() -> anyhow::Result<T>) -> anyhow:
 fn other_cluster(machine: &str) -> anyhow::Error {
     fault(
         format!("the remembered machine {machine} now belongs to another cluster"),
-        "if you have rebuilt the cluster, run `corediscover fleet up HOST...` on this computer",
+        "if the cluster was rebuilt or recovered, run `corediscover cluster add HOST` with one of its machines",
     )
 }
 

@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::connected::Fleet;
 use super::locate;
 use super::machines::MachineOptions;
-use super::remembered::{self, Clusters};
+use super::remembered::{self, Clusters, Occasion};
 use super::selection::unknown;
 
 /// A cluster in the JSON output of `cluster list`.
@@ -64,7 +64,7 @@ pub fn add(options: &MachineOptions, host: &str, output: &mut dyn Console) -> an
             "choose another name, or first remove that one with `corediscover cluster forget NAME`",
         ));
     }
-    let name = remembered::store(&fleet, options, false, output)?;
+    let name = remembered::store(&fleet, options, Occasion::Added, output)?;
     output.data(&format!("Remembered the cluster as {name}\n"))?;
     Ok(EXIT_SUCCESS)
 }

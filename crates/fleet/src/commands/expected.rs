@@ -63,6 +63,29 @@ impl Reported {
     }
 }
 
+/// Refuses a machine that someone has moved from the cluster of `overview` to another one. A machine that is only missing
+/// from the overview may still be joining.
+pub(super) fn refuse_moved(machines: &[Machine], overview: &Overview) -> anyhow::Result<()> {
+    let is_member = |id: &str| overview.machines.values().any(|view| view.machine_id == id);
+    for machine in machines {
+        if !machine.survey.has_scheduler || !machine.has_agent() || is_member(&machine.survey.machine_id) {
+            continue;
+        }
+        let Ok(own) = Cluster::new(SshRelay::new(std::slice::from_ref(machine))).overview() else { continue };
+        if !own.machines.is_empty() && !own.machines.values().any(|view| is_member(&view.machine_id)) {
+            let (name, host) = (&machine.target.name, machine.target.spoken());
+            return Err(fault(
+                format!("{name} does not belong to the same cluster as the other machines"),
+                format!(
+                    "if it was moved, `corediscover cluster add {}` remembers it with its new cluster",
+                    quote(&host)
+                ),
+            ));
+        }
+    }
+    Ok(())
+}
+
 impl ExpectedCluster {
     /// Returns `None` if the variable is unset or empty.
     pub fn from_environment(has_explicit_agent: bool) -> Option<Self> {
@@ -100,12 +123,15 @@ impl ExpectedCluster {
             })
             .collect();
         // Without a leader, each attempt costs a timeout. One is enough if all machines are remembered.
+        let mut overview = None;
         let report = |is_needed: bool| {
             let first = machines.iter().position(|machine| machine.survey.has_scheduler)?;
             let relays = if is_needed { machines } else { &machines[first..=first] };
-            Cluster::new(SshRelay::new(relays)).overview().ok().map(Reported::from)
+            overview = Cluster::new(SshRelay::new(relays)).overview().ok();
+            overview.clone().map(Reported::from)
         };
-        self.compare(&Clusters::read()?, &reached, report)
+        self.compare(&Clusters::read()?, &reached, report)?;
+        overview.iter().try_for_each(|overview| refuse_moved(machines, overview))
     }
 
     /// Refuses an agent of another cluster.

@@ -6,7 +6,7 @@
 use corediscover_base::shell::quote;
 use corediscover_host::console::Usage;
 use corediscover_host::hint::fault;
-use corediscover_ssh::model::machines::Target;
+use corediscover_ssh::model::machines::{Target, parse_list};
 
 use super::expected::{ExpectedCluster, Origin};
 use super::machines::{ListSource, MachineOptions};
@@ -43,6 +43,11 @@ impl Remembered {
     pub fn id(&self) -> Option<&str> {
         Some(self.entry.id.as_str()).filter(|id| !id.is_empty())
     }
+
+    /// The id that one of its agents must confirm.
+    pub fn agent_id(&self) -> Option<&str> {
+        self.id().or(Some(self.entry.agent_cluster_id.as_str()).filter(|id| !id.is_empty()))
+    }
 }
 
 /// Completes the options with the machines and the login of a remembered cluster. `hosts` are the machines that the command
@@ -60,8 +65,14 @@ pub fn select(
     }
     let name = options.expected_cluster.as_ref().map(|expected| expected.name.clone());
     let uses_agent = purpose == Purpose::Units && options.cluster.is_none() && options.uses_agent();
-    if uses_agent || (name.is_none() && options.has_list()) {
+    if uses_agent {
         return Ok(options);
+    }
+    if name.is_none() && options.has_list() {
+        return Ok(match owner_of_list(&options) {
+            Some(entry) => with_login(options, entry),
+            None => options,
+        });
     }
     let clusters = Clusters::read()?;
     let is_known = name.as_ref().is_some_and(|name| clusters.get(name).is_some());
@@ -105,13 +116,28 @@ pub fn select(
             is_named: is_known,
             entry: entry.clone(),
         }),
+        ..with_login(options, login)
+    })
+}
+
+/// Fills in the flags for SSH that the command line lacks.
+fn with_login(options: MachineOptions, login: Entry) -> MachineOptions {
+    MachineOptions {
         user: options.user.or(login.user),
         identity: if options.identity.is_empty() { login.identity } else { options.identity },
         known_hosts: options.known_hosts.or(login.known_hosts),
         signing_key: options.signing_key.or(login.signing_key),
         tunnel: options.tunnel.or(login.tunnel),
         ..options
-    })
+    }
+}
+
+/// The only remembered cluster that has all machines of `--machines`. That flag also works with an unreadable file of clusters.
+fn owner_of_list(options: &MachineOptions) -> Option<Entry> {
+    let targets = parse_list(options.machines.as_deref().filter(|_| !options.vagrant)?).ok()?;
+    let clusters = Clusters::read().ok()?.clusters.into_values();
+    let mut owners = clusters.filter(|entry| targets.iter().all(|target| entry.has_host(target)));
+    owners.next().filter(|_| owners.next().is_none())
 }
 
 /// The cluster that has one of these hosts. Clusters behind different jump hosts can have the same addresses, so `named` takes
@@ -125,7 +151,7 @@ fn owner<'a>(
         hosts.iter().flat_map(|list| list.split(',')).flat_map(Target::parse).collect();
     let has_one = |entry: &Entry| {
         targets.iter().any(|target| entry.has_host(target))
-            || (clusters.clusters.len() == 1 && hosts.iter().any(|host| entry.target_of_node(host).is_some()))
+            || (clusters.clusters.len() == 1 && hosts.iter().any(|host| entry.has_node(host)))
     };
     let owners = clusters.clusters.iter().filter(|(_, entry)| has_one(entry));
     let mut owners: Vec<&str> = owners.map(|(name, _)| name.as_str()).collect();

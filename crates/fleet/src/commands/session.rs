@@ -14,6 +14,7 @@ use corediscover_scheduler::operations::cluster::Cluster;
 use corediscover_scheduler::operations::signers::KeyFiles;
 
 use super::connected::Fleet;
+use super::expected::refuse_moved;
 use super::machines::MachineOptions;
 use super::push::{self, LocalImage};
 use super::{locate, ssh};
@@ -56,6 +57,7 @@ impl<'a> Session<'a> {
 
     /// Also connects to the working machines of the cluster that are not listed.
     pub fn reach_all(&mut self, overview: &Overview, output: &mut dyn Console) -> anyhow::Result<()> {
+        refuse_moved(self.machines(), overview)?;
         let online = overview.machines.keys().filter(|node| is_online(overview, node));
         let missing: Vec<String> =
             online.filter(|node| self.machine(overview, node).is_none()).cloned().collect();

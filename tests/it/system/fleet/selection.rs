@@ -53,3 +53,37 @@ fn remembered_cluster_is_extended_and_its_lost_machine_is_forgotten() {
     run(&site, &add);
     assert!(run(&site, &status).contains("0-host"));
 }
+
+#[test]
+fn colleague_follows_machines_that_are_hidden_removed_and_moved() {
+    let site = Site::new(3);
+    site.set_ssh_aliases(&["web-1", "db", "test-1"]);
+    let run = |line: &str| expect(&site, 0, line);
+    let colleague =
+        |code, line: &str| expect(&site, code, &format!("export XDG_CONFIG_HOME=$HOME/colleague; {line}"));
+    let list = || colleague(0, "corediscover cluster list");
+    run("corediscover fleet up --cluster live web-1 db");
+
+    // Only the other member can connect to db, so its address is of no use to the workstation.
+    let rule = "INPUT -p tcp --syn --dport 22 ! -s 10.77.0.1 -j REJECT";
+    run(&format!("corediscover fleet ssh db /usr/sbin/iptables -I {rule}"));
+    colleague(0, "corediscover cluster add --cluster live web-1");
+    assert_eq!(list(), "NAME  MACHINES\nlive  web-1\n");
+    assert!(colleague(0, "corediscover fleet list-machines --no-legend").lines().count() == 2);
+    run(&format!("corediscover fleet --machines db --tunnel web-1 ssh db /usr/sbin/iptables -D {rule}"));
+
+    // `fleet up` does not undo the colleague's removal, but finds the machine under its alias when it returns.
+    colleague(0, "corediscover fleet down --purge db");
+    assert!(run("corediscover fleet up").contains("db has left the cluster"));
+    colleague(0, "corediscover fleet up --cluster live db");
+    run("corediscover fleet list-machines");
+    assert_eq!(run("corediscover cluster list"), "NAME  MACHINES\nlive  db, web-1\n");
+
+    // db is tried first, but now belongs to another cluster.
+    colleague(0, "corediscover fleet down --purge db && corediscover fleet up --cluster test db test-1");
+    let output = run("corediscover kv put --cluster live owner live");
+    assert!(output.contains("db now belongs to another cluster"), "{output}");
+    assert_eq!(colleague(0, "corediscover kv get --cluster live owner"), "live\n");
+    run("corediscover cluster add --cluster test db");
+    assert!(run("corediscover cluster list").contains("live  web-1\n"));
+}

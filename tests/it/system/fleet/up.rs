@@ -256,7 +256,10 @@ fn members_keep_their_settings_and_new_machines_inherit_them() {
     assert_eq!(code, 0, "{stdout}{stderr}{}", site.machines[2].read("lib/agent.log"));
     assert!(file(2).contains("dns_port: \"8601\"\n"), "{}", file(2));
     let more = "\nwarning: 1 server for 3 machines: ";
-    assert!(stderr.contains(more) && stderr.contains("`corediscover operator servers set 3`"), "{stderr}");
+    assert!(
+        stderr.contains(more) && stderr.contains("`corediscover operator servers set --cluster default 3`"),
+        "{stderr}"
+    );
 }
 
 #[test]
@@ -477,5 +480,7 @@ fn warns_until_dockerd_is_restarted_with_the_new_dns_setting() {
     assert!(code == 0 && stderr.contains(warning), "{stderr}");
     site.ssh(0, &["sh", "-c", "echo earlier >/run/systemd/resolved.conf.d/01-consul-containers.dockerd"]);
     let (code, _, stderr) = site.up(1, &[]);
-    assert!(code == 0 && !stderr.contains("containers cannot resolve"), "{stderr}");
+    // Only the query itself fails now, because nothing listens in place of systemd-resolved.
+    assert!(code == 1 && stderr.contains("no answer from 169.254.53.1:53"), "{stderr}");
+    assert!(!stderr.contains("dockerd has not been restarted"), "{stderr}");
 }

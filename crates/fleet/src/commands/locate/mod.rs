@@ -4,7 +4,6 @@
 pub(super) mod unlisted;
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 
 use corediscover_catalog::schedule::overview::{MachineView, Overview};
 use corediscover_catalog::schedule::rows::Presence;
@@ -213,13 +212,9 @@ fn connect_nodes(
     output: &mut dyn Console,
 ) -> anyhow::Result<()> {
     let more = unlisted::reach(nodes, fleet.machines.first(), overview, options, output)?;
-    // A machine that has returned under its own host may use a jump host of the SSH configuration.
-    let is_direct = |machine: &&Machine| {
-        machine.connection.address.is_some() || machine.target.host.parse::<IpAddr>().is_err()
-    };
-    let (direct, indirect): (Vec<_>, Vec<_>) = more.machines.iter().partition(is_direct);
-    fleet.indirect.extend(indirect.iter().map(|machine| machine.survey.machine_id.clone()));
-    remembered::learn(options, &direct);
+    let is_direct = |machine: &&Machine| !more.indirect.contains(&machine.survey.machine_id);
+    remembered::learn(options, &more.machines.iter().filter(is_direct).collect::<Vec<_>>(), overview);
+    fleet.indirect.extend(more.indirect);
     fleet.machines.extend(more.machines);
     fleet.failed.extend(more.failed);
     Ok(())

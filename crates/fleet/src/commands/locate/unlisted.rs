@@ -22,6 +22,8 @@ use crate::{Machine, on_all};
 #[derive(Default)]
 pub(in crate::commands) struct Reached {
     pub(in crate::commands) machines: Vec<Machine>,
+    /// The machine-ids of those that were reached through the gateway.
+    pub(in crate::commands) indirect: Vec<String>,
     /// The addresses of the machines whose failures have been reported.
     pub(in crate::commands) failed: Vec<String>,
 }
@@ -101,8 +103,13 @@ pub(in crate::commands) fn reach(
         Some(jump) => {
             for tunnel in routes(jump, overview) {
                 let aliases = tunnel.iter().flat_map(|_| &pending).filter_map(Attempt::key_alias).collect();
+                let (is_indirect, before) = (tunnel.is_some(), reached.machines.len());
                 settings.config = settings.config.with_tunnel(tunnel).with_key_aliases(aliases);
                 try_route(&mut pending, &mut reached, gateway, &settings, output);
+                if is_indirect {
+                    let added = &reached.machines[before..];
+                    reached.indirect.extend(added.iter().map(|machine| machine.survey.machine_id.clone()));
+                }
             }
         }
     }

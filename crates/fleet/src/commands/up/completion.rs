@@ -19,7 +19,7 @@ use crate::commands::connected::Fleet;
 use crate::commands::formed::{print_members, until_units_have_tokens, until_units_run};
 use crate::commands::machines::MachineOptions;
 use crate::commands::push::supply_new_machines;
-use crate::commands::remembered::remember;
+use crate::commands::remembered::{Occasion, remember};
 use crate::commands::scheduled::setup;
 use crate::commands::{acme, exposure};
 use crate::model::formation::Facts;
@@ -88,7 +88,8 @@ impl Completion {
         let serving =
             Proof { facts: &facts, proxies: &proxies, firewalls: &firewalls, runs_applications, wait }
                 .run(fleet, output);
-        let name = remember(fleet, machines, options.restore.is_some(), output);
+        let occasion = if options.restore.is_some() { Occasion::Restored } else { Occasion::Formed };
+        let name = remember(fleet, machines, occasion, output);
         print_members(fleet, output)?;
         federation.report(fleet, output);
         exposure::note_proxies(fleet, |at| serving.contains(&at), output);
