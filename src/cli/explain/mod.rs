@@ -104,7 +104,10 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
         return Ok(EXIT_FAILED);
     }
     note_filtering(&client, READ_INSTANCES, output);
-    let is_empty = explanation.kind == Kind::Nothing || explanation.is_query_without_result();
+    // The name of an application's service is known even while it has no replica.
+    let has_no_replica = explanation.kind == Kind::Service && explanation.chains.is_empty();
+    let is_empty =
+        explanation.kind == Kind::Nothing || explanation.is_query_without_result() || has_no_replica;
     if !is_empty && explanation.chains.iter().all(|chain| chain.in_dns) {
         return Ok(EXIT_SUCCESS);
     }

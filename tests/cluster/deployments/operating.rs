@@ -71,6 +71,14 @@ fn documented_commands_work(project: &Project) {
         &project.refusal("corediscover app -p operated exec web date"),
         "`corediscover app -p operated start web",
     );
+    until_ok(TIMEOUT, || {
+        let output = project.run("corediscover explain web 2>&1 || echo failed");
+        if output.contains("whether it is stopped") && output.ends_with("failed\n") {
+            Ok(())
+        } else {
+            Err(output)
+        }
+    });
     assert_has(&project.run(&start), "web-3 is healthy");
     assert_eq!(project.run(&format!("{copy}; cat backup/version")), "1\n");
     assert_eq!(project.run(&stats).lines().count(), 5);
@@ -150,6 +158,13 @@ fn other_machines_are_reached_through_the_first(project: &Project, machines: &[M
         rows.iter().map(|row| row["machine"].to_string()).collect::<BTreeSet<_>>()
     };
     assert_eq!(placement().len(), 3);
+
+    // A colleague remembers only the machine that it can reach, but can name the others.
+    let list = project.run(
+        "export XDG_CONFIG_HOME=$HOME/colleague; unset COREDISCOVER_MACHINES
+        corediscover cluster add --known-hosts first host-1 && corediscover fleet undrain host-3 && corediscover cluster list",
+    );
+    assert!(list.ends_with("default  host-1\n"), "{list}");
 
     isolated.shell(&format!("iptables -I {}", block(&first.address)));
     assert_has(&project.refusal(&deploy(3)), &format!("web would not run on {}", isolated.name));

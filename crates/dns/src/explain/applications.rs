@@ -57,6 +57,12 @@ pub(super) fn report(facts: &Facts<'_>, services: &[UnitName<'_>]) -> SubjectRep
             targets.join(", ")
         ));
         let found = instances::of_service(facts, &name.catalog_name());
+        if found.is_empty() {
+            let (application, service) = (name.application, name.service);
+            sentences.push(format!(
+                "`corediscover app -p {application} ps {service}` shows whether it is stopped or failing"
+            ));
+        }
         chains.extend(found.iter().map(|found| chain::of_instance(facts, found, &LookupKind::Service(None))));
     }
     let subject = services.first().map(UnitName::catalog_name).unwrap_or_default();

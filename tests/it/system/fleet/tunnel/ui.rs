@@ -58,6 +58,8 @@ fn browser_is_logged_in_to_a_secured_cluster_and_nobody_else_is() {
     let read = format!("curl -s {origin}/v1/kv/private-key-name?raw");
     site.expect(&format!("{read} {key}"), 0, "secret");
     site.expect(&read, 0, "Permission denied");
+    let as_root = format!("{read} {key} -H 'X-Consul-Token: corediscover-machine-token'");
+    site.expect(&as_root, 0, "cannot use the machine's token");
     site.expect(&format!("{read} {key} -H 'Host: other.test'"), 0, "Use the address");
     site.expect(&format!("{read} {key} -H 'Origin: http://127.0.0.1:1'"), 0, "other web pages");
 
