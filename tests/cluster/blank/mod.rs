@@ -108,10 +108,17 @@ fn two_commands_serve_https_and_a_colleague_replaces_a_lost_machine() {
         output.split('`').find(|part| part.contains("force-leave")).map(str::to_owned).ok_or(output.clone())
     });
     colleague.run(&hint);
-    colleague.run(&format!(
+    let add = format!(
         "corediscover fleet up --cluster default --accept-new --install-packages --open-ports --wait 4m core@{}",
         new.address
+    );
+    // The first attempt is killed when the machine is a member, but not yet in the container network.
+    colleague.run(&format!(
+        "{add} >add.log 2>&1 &
+        until grep -qs 'installed the binary' add.log; do kill -0 $!; sleep 0.05; done; kill -9 $!"
     ));
+    new.shell_until("ls /var/lib/corediscover/node-name", &|_| true);
+    assert_has(&colleague.run(&add), "set up the container network");
     colleague.run("GREETING=whole corediscover deploy");
     assert_serve(&colleague, &[kept, &three, &new], &ca, "1\nwhole\n");
 

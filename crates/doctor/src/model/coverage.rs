@@ -70,7 +70,7 @@ impl Reason {
                 ("an older release is running", "upgrade corediscover, and restart the agent")
             }
             Self::Unreachable => {
-                ("`doctor` could not be run", "fix the error that was printed for the machine")
+                ("`doctor` could not be run", "start the machine, or fix the error that was printed for it")
             }
             Self::Unsupported => ("`doctor` cannot evaluate a setting", "check the setting by hand"),
             Self::Failure => ("another problem prevents the check", "fix the problem that is named above"),

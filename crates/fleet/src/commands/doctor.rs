@@ -64,10 +64,15 @@ fn from_here(common: &Common, fleet: &Fleet) -> Common {
     let machine = fleet.machines.iter().find(|machine| common.machines.first() == Some(&machine.target.name));
     if let Some(machine) = machine.filter(|_| is_remote) {
         let ssh = ["corediscover", "fleet", "ssh", &machine.target.name];
-        let sudo = (machine.survey.user != 0).then_some("sudo");
         let more = if common.machines.len() > 1 { " # then check the other machines again" } else { "" };
-        let words: Vec<&str> = ssh.into_iter().chain(sudo).chain(["sh", "-c", fix]).collect();
-        common.finding.fix = command_line(&words) + more;
+        // Under sudo, the machine has already quoted the fix as one command.
+        let command = if fix.starts_with("sudo sh -c ") {
+            fix.to_owned()
+        } else {
+            let sudo = (machine.survey.user != 0).then_some("sudo");
+            command_line(&sudo.into_iter().chain(["sh", "-c", fix]).collect::<Vec<_>>())
+        };
+        common.finding.fix = format!("{} {command}{more}", command_line(&ssh));
     }
     common
 }

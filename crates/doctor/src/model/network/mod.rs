@@ -59,7 +59,7 @@ pub fn not_joined() -> Check {
     let finding = Finding::warning(
         "the cluster has a container network, but this machine is not part of it",
         "this machine and its containers cannot reach the container addresses that DNS and the catalog return",
-        "corediscover fleet up --network HOSTS # on your workstation",
+        "corediscover fleet up --network # on your workstation",
     );
     Check::of(NAME, vec![finding])
 }

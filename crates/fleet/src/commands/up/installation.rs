@@ -25,6 +25,7 @@ pub(super) struct Installation<'a> {
     pub(super) uploads: &'a Uploads<'a>,
     pub(super) units: &'a [Units],
     pub(super) federation: &'a Federation,
+    pub(super) network: &'a NetworkRollout,
     /// Whether each machine is to get the proxy, unless it has one.
     pub(super) wants_proxy: &'a [bool],
     pub(super) runs_applications: bool,
@@ -50,6 +51,9 @@ impl Installation<'_> {
         fleet.on(&added, |at, machine| machine.coordinate_reboots(&facts[at]), Clone::clone, output);
         let install = |at: usize, machine: &Machine| {
             self.federation.prepare(at, machine)?;
+            if self.network.adds(at) {
+                machine.mark_network_pending()?;
+            }
             // An existing proxy keeps its mode, because clients may depend on the routes by name.
             if wants_proxy[at] && !facts[at].has_proxy() && self.runs_applications {
                 machine.restrict_proxy(uploads.keeps[at])?;

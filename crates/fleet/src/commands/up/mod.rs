@@ -148,6 +148,7 @@ pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Con
         uploads: &uploads,
         units: &units,
         federation: &federation,
+        network: &network,
         wants_proxy: &wants_proxy,
         runs_applications,
         may_change_later,

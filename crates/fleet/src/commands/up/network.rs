@@ -37,10 +37,9 @@ impl NetworkRollout {
     ) -> anyhow::Result<Self> {
         let member = cluster.parts.iter().position(|part| part.becomes.is_none());
         let cluster_network = |fleet: &Fleet| fleet.machines[member?].cluster_network();
-        let adds_machines = cluster.parts.iter().any(|part| part.becomes.is_some());
         let is_needed = flags != NetworkOptions::default()
             || fleet.machines.iter().any(Machine::has_network_unit)
-            || (adds_machines && cluster_network(fleet).is_some());
+            || cluster_network(fleet).is_some();
         if !is_needed {
             return Ok(Self::default());
         }
@@ -51,7 +50,7 @@ impl NetworkRollout {
             "nothing was changed: some machines could not be checked for the container network"
         );
         let complete = |(number, facts): (usize, NetworkFacts)| NetworkFacts {
-            is_new: cluster.parts[number].becomes.is_some(),
+            is_new: facts.is_new || cluster.parts[number].becomes.is_some(),
             is_supported: upload(number).map_or(facts.is_supported, Binary::supports_network),
             ..facts
         };
@@ -78,6 +77,11 @@ impl NetworkRollout {
     /// Whether the machine is about to join the network, or to get its unit again.
     pub(super) fn installs(&self, number: usize) -> bool {
         matches!(self.plan.steps.get(number), Some(Step::Install(_)))
+    }
+
+    /// Whether the machine is a new member that is about to join the network.
+    pub(super) fn adds(&self, number: usize) -> bool {
+        self.installs(number) && self.machines[number].is_new
     }
 
     /// The UDP port of the tunnels, if any machine has them.
@@ -116,7 +120,14 @@ impl NetworkRollout {
             Step::Keep => machine.start_network("start").map(|()| None),
             Step::Skip => Ok(None),
         };
-        fleet.on(&self.select(fleet, |_| true), change, |line| line.map(str::to_owned), output);
+        let complete = |number: usize, machine: &Machine| {
+            let line = change(number, machine)?;
+            if self.machines[number].is_new {
+                machine.clear_network_pending()?;
+            }
+            Ok(line)
+        };
+        fleet.on(&self.select(fleet, |_| true), complete, |line| line.map(str::to_owned), output);
 
         let is_peer = |step| matches!(step, Step::Keep | Step::Install(_));
         let started = self.select(fleet, is_peer);

@@ -17,7 +17,7 @@ pub(crate) const SCRIPT: &str = probe::script!("container-network.sh");
 pub(crate) struct NetworkFacts {
     /// The machine's name in messages.
     pub(crate) name: String,
-    /// Whether this run of `fleet up` adds the machine to the cluster.
+    /// Whether `fleet up` adds the machine to the cluster, in this run or in an unfinished one.
     pub(crate) is_new: bool,
     /// Whether the network's unit or state exists.
     pub(crate) is_installed: bool,
@@ -39,7 +39,7 @@ impl NetworkFacts {
         let status = serde_json::from_str::<Status>(&report.text("status")).unwrap_or_default();
         Self {
             name: name.to_owned(),
-            is_new: false,
+            is_new: report.has("pending"),
             is_installed: report.has("state") || !report.text("unit").is_empty(),
             is_enabled: report.has("enabled"),
             is_supported: report.has("supported"),
