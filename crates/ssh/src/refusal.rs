@@ -49,9 +49,9 @@ fn explain(error: Error, address: SocketAddr, is_rejected: bool) -> anyhow::Erro
     let advice = if is_rejected {
         message += ": a firewall has rejected the connection";
         format!(
-            "the rule `ufw limit` rejects the sixth connection within 30 seconds, and every command opens one. Wait 30 \
-             seconds, log in from this computer, and exempt it with `sudo ufw prepend allow from \"${{SSH_CLIENT%% *}}\" to \
-             any port {port} proto tcp`. With another firewall, allow port {port} there"
+            "allow port {port} for this computer in that firewall. If the previous command has worked, the rule `ufw limit` may \
+             be the cause: it rejects the sixth connection within 30 seconds. Wait that long, log in from this computer, and \
+             exempt it with `sudo ufw prepend allow from \"${{SSH_CLIENT%% *}}\" to any port {port} proto tcp`"
         )
     } else if error.kind() == ErrorKind::ConnectionRefused {
         // A virtual machine's NAT, or a kernel before 5.8, hides the ICMP error.

@@ -123,7 +123,7 @@ pub fn select(
 /// Fills in the flags for SSH that the command line lacks.
 fn with_login(options: MachineOptions, login: Entry) -> MachineOptions {
     MachineOptions {
-        user: options.user.or(login.user),
+        user: options.user.or_else(|| login.default_user()),
         identity: if options.identity.is_empty() { login.identity } else { options.identity },
         known_hosts: options.known_hosts.or(login.known_hosts),
         signing_key: options.signing_key.or(login.signing_key),

@@ -24,6 +24,10 @@ fn remembered_cluster_is_extended_and_its_lost_machine_is_forgotten() {
 
     // With a second cluster, the suggested commands have its name.
     let output = run(&site, "corediscover fleet up test-1");
+    assert!(
+        output.contains("a new cluster. To add them to a remembered one instead, pass --cluster live"),
+        "{output}"
+    );
     let hint = output.split('`').find(|part| part.starts_with("corediscover fleet status")).unwrap();
     assert!(run(&site, hint).contains("2-host"));
     assert!(
@@ -52,6 +56,11 @@ fn remembered_cluster_is_extended_and_its_lost_machine_is_forgotten() {
     assert!(expect(&site, 1, &status).contains("no cluster is remembered as `live`"));
     run(&site, &add);
     assert!(run(&site, &status).contains("0-host"));
+    assert!(
+        run(&site, "corediscover cluster add --cluster prod root@web-1").contains("cluster `live` to `prod`")
+    );
+    // The login is remembered too.
+    run(&site, "USER=nobody corediscover members --machines web-1");
 }
 
 #[test]

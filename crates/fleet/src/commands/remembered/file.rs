@@ -76,6 +76,13 @@ impl Entry {
         self.nodes.values().any(|name| name == node) || self.departed.contains_key(node)
     }
 
+    /// The user for the hosts that name none: that of `--ssh-user`, or else the one that all machines name.
+    pub(in crate::commands) fn default_user(&self) -> Option<String> {
+        let user_of = |host: &String| Target::parse(host).ok()?.user;
+        let mut users: BTreeSet<Option<String>> = self.machines.values().map(user_of).collect();
+        self.user.clone().or_else(|| users.pop_first().filter(|_| users.is_empty())?)
+    }
+
     /// Whether the ids prove that these are two clusters.
     fn differs_from(&self, other: &Self) -> bool {
         let differ = |one: &str, other: &str| !one.is_empty() && !other.is_empty() && one != other;

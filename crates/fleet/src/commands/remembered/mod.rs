@@ -5,6 +5,7 @@ mod file;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
+use corediscover_base::shell::quote;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_host::console::Console;
 use corediscover_host::hint::causes;
@@ -65,10 +66,14 @@ pub(super) fn store(
         }
         let variable = name_in_environment().filter(|name| clusters.is_vacant(name, &entry));
         let name = options.cluster.as_deref().or(variable.as_deref());
+        let before = clusters.name_of(|old| old.shares_machines(&entry)).map(str::to_owned);
         let name = match occasion {
             Occasion::Restored => clusters.insert_restored(name, entry),
             Occasion::Formed | Occasion::Added => clusters.insert(name, entry),
         };
+        if let Some(before) = before.filter(|before| clusters.get(before).is_none()) {
+            output.note(&format!("note: renamed the remembered cluster `{before}` to `{name}`"));
+        }
         announce(clusters, &name, output);
         Ok(name)
     })
@@ -135,6 +140,19 @@ fn announce(clusters: &Clusters, name: &str, output: &mut dyn Console) {
     let is_default = name_in_environment().map_or(clusters.clusters.len() == 1, |variable| variable == name);
     let is_overridden = std::env::var_os(MACHINES_VARIABLE).is_some_and(|list| !list.is_empty());
     output.use_cluster(name, is_default && !is_overridden);
+}
+
+/// Reveals a forgotten or misspelt `--cluster`, before `fleet up` changes a machine.
+pub(super) fn note_new_cluster(options: &MachineOptions, output: &mut dyn Console) {
+    let names = names();
+    if names.is_empty() || options.vagrant || options.named_cluster().is_some() {
+        return;
+    }
+    let flags: Vec<String> = names.iter().map(|name| format!("--cluster {}", quote(name))).collect();
+    output.note(&format!(
+        "note: these machines form a new cluster. To add them to a remembered one instead, pass {}",
+        flags.join(" or ")
+    ));
 }
 
 /// Remembers the machines after `fleet up`. A failure is only a warning, because the cluster works anyway.

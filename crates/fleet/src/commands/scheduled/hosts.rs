@@ -201,7 +201,10 @@ impl Hosts for SshHosts<'_> {
     }
 
     fn removal_commands(&self, plan: &MovePlan) -> Vec<String> {
-        DataCopy::removal_commands(&plan.stores)
+        let from = &plan.transfer.from;
+        let is_root = self.machine(from).is_ok_and(|machine| machine.survey.user == 0);
+        let ssh = format!("corediscover fleet ssh {}{}", quote(from), if is_root { "" } else { " sudo" });
+        DataCopy::removal_commands(&plan.stores).iter().map(|command| format!("{ssh} {command}")).collect()
     }
 
     fn new_id(&self) -> anyhow::Result<String> {

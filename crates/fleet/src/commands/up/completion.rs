@@ -97,7 +97,7 @@ impl Completion {
             output.note(&line);
         }
         if fleet.failed.is_empty() && acme.is_ok() {
-            output.note(&next_commands(name.as_deref(), fleet, machines, runs_applications));
+            output.note(&next_commands(name.as_deref(), machines, runs_applications));
         }
         if let Some(text) = next_steps.transpose()? {
             output.note(&text);
@@ -107,24 +107,16 @@ impl Completion {
 }
 
 /// `name` is the name under which the cluster was remembered.
-fn next_commands(
-    name: Option<&str>,
-    fleet: &Fleet,
-    machines: &MachineOptions,
-    runs_applications: bool,
-) -> String {
+fn next_commands(name: Option<&str>, machines: &MachineOptions, runs_applications: bool) -> String {
     let Some(name) = name else {
         return format!("next: `{}` shows the cluster and its services", machines.command(&["status"]));
     };
     let deploy = if runs_applications { "\n      `corediscover deploy` deploys a Compose file" } else { "" };
-    // Only `--ssh-user` is remembered for further machines.
-    let user = fleet.machines.first().and_then(|machine| machine.target.user.as_deref());
-    let host = user.map_or_else(|| "HOST".to_owned(), |user| format!("{}@HOST", quote(user)));
     format!(
         "this computer remembers the cluster as `{name}`\n\
          next: `corediscover fleet status` shows the cluster and its services{deploy}\n      \
          `corediscover ui` opens its web interface\n      \
-         `corediscover fleet up --cluster {} {host}` adds a machine",
+         `corediscover fleet up --cluster {} HOST` adds a machine",
         quote(name)
     )
 }

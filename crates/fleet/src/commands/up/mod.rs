@@ -95,6 +95,10 @@ pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Con
     let plan = first_plan(&mut fleet, machines, &facts, &rings, &options, output)?;
     let inherited = inherit(&mut fleet, &plan, &facts, options.proxy, output)?;
     let is_new: Vec<bool> = plan.parts.iter().map(|part| part.becomes.is_some()).collect();
+    let forms_cluster = restore.is_none() && !is_new.contains(&false);
+    if forms_cluster {
+        remembered::note_new_cluster(machines, output);
+    }
     let wants_proxy = |number: usize| options.proxy || (inherited.proxy && is_new[number]);
     let uploads = Uploads::choose(&binaries, &fleet, &plan, &facts, output)?;
     let supports_keys = uploads.all(|binary| binary.supports_keys);
@@ -157,7 +161,7 @@ pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Con
     if done.is_empty() {
         return Ok(EXIT_FAILED);
     }
-    if restore.is_none() && !is_new.contains(&false) {
+    if forms_cluster {
         remembered::remember_unfinished(&fleet, machines, output);
     }
     let expected = expected(&plan, &facts);

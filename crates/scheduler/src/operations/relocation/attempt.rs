@@ -241,7 +241,7 @@ impl Mover<'_> {
             move_command(&[&plan.name, from, "--without-data"])
         ))?;
         self.output.note(&format!(
-            "note: the old copy is still on {from}. To delete it, run there as root:\n  {}",
+            "note: the old copy is still on {from}. To delete it, run:\n  {}",
             self.hosts.removal_commands(plan).join("\n  ")
         ));
         Ok(())
