@@ -102,7 +102,7 @@ fn two_commands_serve_https_and_a_colleague_replaces_a_lost_machine() {
     assert_serve(&colleague, &[&three], &ca, "1\nagain\n");
 
     lost.power_off();
-    let new = provider.boot("trixie", 4, &keys);
+    let new = provider.boot("bookworm", 4, &keys);
     let hint = until_ok(TIMEOUT, || {
         let output = colleague.run("corediscover app ps || true");
         output.split('`').find(|part| part.contains("force-leave")).map(str::to_owned).ok_or(output.clone())
@@ -112,11 +112,16 @@ fn two_commands_serve_https_and_a_colleague_replaces_a_lost_machine() {
         "corediscover fleet up --cluster default --accept-new --install-packages --open-ports --wait 4m core@{}",
         new.address
     );
-    // The first attempt is killed when the machine is a member, but not yet in the container network.
-    colleague.run(&format!(
-        "{add} >add.log 2>&1 &
-        until grep -qs 'installed the binary' add.log; do kill -0 $!; sleep 0.05; done; kill -9 $!"
+    let kill_when = |condition: &str| {
+        colleague.run(&format!("rm -f add.log; {add} >add.log 2>&1 & until {condition}; do kill -0 $!; sleep 0.05; done; kill -9 $!"))
+    };
+    // The first attempt is killed while apt runs, and the second before the member has joined the container network.
+    kill_when(&format!(
+        "corediscover fleet --machines core@{0} ssh {0} grep -q 'install docker.io' /var/log/dpkg.log",
+        new.address
     ));
+    new.shell_until("systemctl is-active systemd-resolved docker && dpkg --configure -a", &|_| true);
+    kill_when("grep -qs 'installed the binary' add.log");
     new.shell_until("ls /var/lib/corediscover/node-name", &|_| true);
     assert_has(&colleague.run(&add), "set up the container network");
     colleague.run("GREETING=whole corediscover deploy");
