@@ -25,6 +25,7 @@ pub mod data;
 mod down;
 mod files;
 mod images;
+pub mod joining;
 pub mod model;
 mod network;
 mod packages;

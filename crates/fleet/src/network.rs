@@ -7,7 +7,7 @@ use corediscover_host::hint::fault;
 use corediscover_network::model::status::Status;
 use corediscover_provision::model::draft::Draft;
 use corediscover_provision::model::full::FullSpec;
-use corediscover_provision::model::network::{self, NETWORK, NetworkOptions, PENDING_FILE};
+use corediscover_provision::model::network::{self, NETWORK, NetworkOptions};
 use corediscover_provision::model::units::Manager;
 use corediscover_scheduler::unmanaged::SYSTEM;
 
@@ -31,16 +31,6 @@ impl Machine {
     pub(crate) fn cluster_network(&self) -> Option<Settings> {
         let topology = self.connection.get_json(self.agent_address(), "/v1/network/topology").ok()?;
         serde_json::from_value::<Topology>(topology).ok()?.settings
-    }
-
-    pub(crate) fn mark_network_pending(&self) -> anyhow::Result<()> {
-        self.put_file_if_other(PENDING_FILE, b"\n", "0644").map(drop)
-    }
-
-    pub(crate) fn clear_network_pending(&self) -> anyhow::Result<()> {
-        self.run_as_root(&["rm", "-f", "--", PENDING_FILE], &[])?
-            .expect_success("removing a marker")
-            .map(drop)
     }
 
     /// Writes and enables the unit, and restarts it if it has changed. Returns whether it has changed.

@@ -6,11 +6,11 @@ use anyhow::Context as _;
 use corediscover_agent::reset_data;
 use corediscover_election::INCARNATION_FILE;
 use corediscover_fleet::cluster_key::KEY_FILE;
+use corediscover_fleet::joining::JOINING_FILE;
 use corediscover_host::console::Console;
 use corediscover_host::hint::WithHint as _;
 use corediscover_provision::model::binary::{BINARY_PATH, LINK_PATH};
 use corediscover_provision::model::in_force::{DROP_IN, FILE, NEW_FILE, READING_UNITS};
-use corediscover_provision::model::network::PENDING_FILE;
 use corediscover_provision::model::proxy::ONLY_ROUTES_DROP_IN;
 use corediscover_provision::model::units::KNOWN;
 use corediscover_provision::model::upgrade;
@@ -64,7 +64,7 @@ fn remove_settings(console: &mut dyn Console) -> anyhow::Result<()> {
     let dirs: Vec<PathBuf> =
         READING_UNITS.iter().map(|unit| Path::new(UNITS).join(format!("{unit}.d"))).collect();
     remove(Path::new(NEW_FILE), console)?;
-    remove(Path::new(PENDING_FILE), console)?;
+    remove(Path::new(JOINING_FILE), console)?;
     if dirs.iter().any(|dir| dir.join(wan::DROP_IN).exists()) {
         remove(Path::new(wan::NEW_FILE), console)?;
         remove(Path::new(wan::FILE), console)?;

@@ -124,6 +124,7 @@ fn two_commands_serve_https_and_a_colleague_replaces_a_lost_machine() {
     kill_when("grep -qs 'installed the binary' add.log");
     new.shell_until("ls /var/lib/corediscover/node-name", &|_| true);
     assert_has(&colleague.run(&add), "set up the container network");
+    assert_has(&new.shell("docker image ls"), "counter");
     colleague.run("GREETING=whole corediscover deploy");
     assert_serve(&colleague, &[kept, &three, &new], &ca, "1\nwhole\n");
 

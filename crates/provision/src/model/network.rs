@@ -13,8 +13,6 @@ use super::render::{RenderError, render};
 use super::units::{Manager, UnitFile};
 
 pub const NETWORK: &str = "corediscover-network.service";
-/// Marks a new member that `fleet up` has yet to add to the network. A member without it stays outside on purpose.
-pub const PENDING_FILE: &str = "/etc/corediscover/network.pending";
 pub const INSECURE_WARNING: &str = "warning: without secure mode (--secure), any program that can reach an agent's \
     HTTP API can change the container network's peers and networks, unless your own ACLs deny it";
 /// A shell condition that succeeds if the kernel has WireGuard.

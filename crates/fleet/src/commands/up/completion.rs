@@ -34,6 +34,8 @@ pub(super) struct Completion {
     pub(super) restore: Option<Restore>,
     /// The machines on which the earlier steps have changed nothing.
     pub(super) unchanged: Vec<usize>,
+    /// The machines that are added to an existing cluster.
+    pub(super) joining: Vec<usize>,
     /// Whether each machine has the proxy.
     pub(super) proxies: Vec<bool>,
     pub(super) firewalls: Firewalls,
@@ -56,6 +58,7 @@ impl Completion {
             signers,
             restore,
             unchanged,
+            joining,
             proxies,
             firewalls,
             runs_applications,
@@ -71,11 +74,14 @@ impl Completion {
         // The network comes first, because the scheduler's units may use it.
         network.apply(fleet, &facts, protection.mode == SecurityMode::On, wait, output);
         if let Some(signers) = &signers {
-            let added: Vec<_> =
-                (0..facts.len()).filter(|at| !fleet.machines[*at].survey.has_scheduler).collect();
+            let added: Vec<_> = (0..facts.len())
+                .filter(|at| !fleet.machines[*at].survey.has_scheduler || joining.contains(at))
+                .collect();
             setup::start(fleet, &facts, signers, &unchanged, wait, output)?;
             supply_new_machines(fleet, &added, output);
         }
+        let joined: Vec<usize> = fleet.working().into_iter().filter(|at| joining.contains(at)).collect();
+        fleet.on(&joined, |_, machine| machine.mark_joined(), |()| None, output);
         let is_new = restore.is_none() && facts.iter().all(|facts| facts.unit.is_none());
         if is_new
             && proxies.contains(&true)

@@ -25,7 +25,8 @@ pub(super) struct Installation<'a> {
     pub(super) uploads: &'a Uploads<'a>,
     pub(super) units: &'a [Units],
     pub(super) federation: &'a Federation,
-    pub(super) network: &'a NetworkRollout,
+    /// The machines that are added to an existing cluster.
+    pub(super) joining: &'a [usize],
     /// Whether each machine is to get the proxy, unless it has one.
     pub(super) wants_proxy: &'a [bool],
     pub(super) runs_applications: bool,
@@ -51,8 +52,8 @@ impl Installation<'_> {
         fleet.on(&added, |at, machine| machine.coordinate_reboots(&facts[at]), Clone::clone, output);
         let install = |at: usize, machine: &Machine| {
             self.federation.prepare(at, machine)?;
-            if self.network.adds(at) {
-                machine.mark_network_pending()?;
+            if self.joining.contains(&at) {
+                machine.mark_joining()?;
             }
             // An existing proxy keeps its mode, because clients may depend on the routes by name.
             if wants_proxy[at] && !facts[at].has_proxy() && self.runs_applications {

@@ -1,14 +1,15 @@
 //! Connects to the machines of `fleet up`. Hosts that are added to a named cluster need its members too.
 
+use anyhow::Context as _;
 use corediscover_base::shell::quote;
 use corediscover_host::console::Console;
 use corediscover_host::hint::fault;
 
 use super::Options;
-use crate::Machine;
 use crate::commands::connected::Fleet;
 use crate::commands::machines::{ListSource, MachineOptions};
 use crate::commands::{locate, remembered};
+use crate::{Machine, on_all};
 
 pub(super) fn reach(
     machines: &MachineOptions,
@@ -23,6 +24,16 @@ pub(super) fn reach(
     // The members' units do not change, so a member that is down misses only an upgrade and the rules for ufw.
     fleet.excuse_down();
     Ok(fleet)
+}
+
+/// The indexes of the machines that this run, or an unfinished one, adds to an existing cluster.
+pub(super) fn joining(fleet: &Fleet, is_new: &[bool]) -> anyhow::Result<Vec<usize>> {
+    if !is_new.contains(&false) {
+        return Ok(Vec::new());
+    }
+    let marks = on_all(&fleet.machines, Machine::is_joining, |_, _| {});
+    let marks = marks.into_iter().collect::<anyhow::Result<Vec<bool>>>().context("nothing was changed")?;
+    Ok((0..is_new.len()).filter(|number| is_new[*number] || marks[*number]).collect())
 }
 
 fn reach_with_members(
@@ -41,7 +52,9 @@ fn reach_with_members(
             .remembered
             .as_ref()
             .is_some_and(|known| known.entry.has_machine(&machine.survey.machine_id));
-        machine.has_agent() && (is_remembered || machine.survey.has_scheduler)
+        machine.has_agent()
+            && (is_remembered || machine.survey.has_scheduler)
+            && !machine.is_joining().unwrap_or(true)
     };
     let mut others = machines.remembered_targets()?;
     others.targets.retain(|other| !chosen.targets.iter().any(|host| remembered::is_same_host(host, other)));

@@ -110,7 +110,9 @@ pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Con
     let protection = Protection::choose(&plan, &facts, options.secure, key, command)?;
     protection.check(uploads.all(|binary| binary.supports_secure), options.no_encrypt)?;
     let to_upload = uploads.received();
-    let network = NetworkRollout::prepare(&mut fleet, options.network, &plan, |at| to_upload[at], output)?;
+    let joining = members::joining(&fleet, &is_new)?;
+    let network =
+        NetworkRollout::prepare(&mut fleet, options.network, &plan, &joining, |at| to_upload[at], output)?;
     let proxies: Vec<bool> = all.iter().map(|at| wants_proxy(*at) || facts[*at].has_proxy()).collect();
     let runs_applications = options.apps || inherited.only_routes;
     let preparation = Preparation {
@@ -152,7 +154,7 @@ pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Con
         uploads: &uploads,
         units: &units,
         federation: &federation,
-        network: &network,
+        joining: &joining,
         wants_proxy: &wants_proxy,
         runs_applications,
         may_change_later,
@@ -179,6 +181,7 @@ pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Con
         signers,
         restore,
         unchanged,
+        joining,
         proxies,
         firewalls,
         runs_applications,

@@ -32,6 +32,7 @@ impl NetworkRollout {
         fleet: &mut Fleet,
         flags: NetworkOptions,
         cluster: &Plan,
+        joining: &[usize],
         upload: impl Fn(usize) -> Option<&'a Binary>,
         output: &mut dyn Console,
     ) -> anyhow::Result<Self> {
@@ -39,7 +40,7 @@ impl NetworkRollout {
         let cluster_network = |fleet: &Fleet| fleet.machines[member?].cluster_network();
         let is_needed = flags != NetworkOptions::default()
             || fleet.machines.iter().any(Machine::has_network_unit)
-            || cluster_network(fleet).is_some();
+            || (!joining.is_empty() && cluster_network(fleet).is_some());
         if !is_needed {
             return Ok(Self::default());
         }
@@ -50,7 +51,7 @@ impl NetworkRollout {
             "nothing was changed: some machines could not be checked for the container network"
         );
         let complete = |(number, facts): (usize, NetworkFacts)| NetworkFacts {
-            is_new: facts.is_new || cluster.parts[number].becomes.is_some(),
+            is_new: cluster.parts[number].becomes.is_some() || joining.contains(&number),
             is_supported: upload(number).map_or(facts.is_supported, Binary::supports_network),
             ..facts
         };
@@ -77,11 +78,6 @@ impl NetworkRollout {
     /// Whether the machine is about to join the network, or to get its unit again.
     pub(super) fn installs(&self, number: usize) -> bool {
         matches!(self.plan.steps.get(number), Some(Step::Install(_)))
-    }
-
-    /// Whether the machine is a new member that is about to join the network.
-    pub(super) fn adds(&self, number: usize) -> bool {
-        self.installs(number) && self.machines[number].is_new
     }
 
     /// The UDP port of the tunnels, if any machine has them.
@@ -120,14 +116,7 @@ impl NetworkRollout {
             Step::Keep => machine.start_network("start").map(|()| None),
             Step::Skip => Ok(None),
         };
-        let complete = |number: usize, machine: &Machine| {
-            let line = change(number, machine)?;
-            if self.machines[number].is_new {
-                machine.clear_network_pending()?;
-            }
-            Ok(line)
-        };
-        fleet.on(&self.select(fleet, |_| true), complete, |line| line.map(str::to_owned), output);
+        fleet.on(&self.select(fleet, |_| true), change, |line| line.map(str::to_owned), output);
 
         let is_peer = |step| matches!(step, Step::Keep | Step::Install(_));
         let started = self.select(fleet, is_peer);

@@ -39,7 +39,7 @@ impl NetworkFacts {
         let status = serde_json::from_str::<Status>(&report.text("status")).unwrap_or_default();
         Self {
             name: name.to_owned(),
-            is_new: report.has("pending"),
+            is_new: false,
             is_installed: report.has("state") || !report.text("unit").is_empty(),
             is_enabled: report.has("enabled"),
             is_supported: report.has("supported"),
