@@ -21,7 +21,9 @@ fn restart_as(mut machine: Machine, host_name: &str) -> Machine {
 #[track_caller]
 fn until_saved(machine: &Machine, name: &str) {
     eventually(TIMEOUT, &format!("the name {name} is saved"), || {
-        std::fs::read_to_string(machine.data().join("node-name")).ok().filter(|saved| saved.trim() == name)
+        std::fs::read_to_string(machine.data().join("node-name"))
+            .ok()
+            .filter(|saved| saved.lines().next() == Some(name))
     });
 }
 

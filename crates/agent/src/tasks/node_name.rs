@@ -8,10 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_agent_core::handle::{Replica, Topic};
+use corediscover_host::bounded;
 use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 use corediscover_host::runtime::spawn_blocking;
 
-use crate::config::node_name::{NODE_NAME_FILE, saved_name};
+use crate::config::node_name::{NODE_NAME_FILE, file_text};
 
 /// The delay after a failed write, for example on a full disk.
 const RETRY_INTERVAL: Duration = Duration::from_mins(1);
@@ -26,7 +27,8 @@ pub(crate) struct NodeNameTask {
 impl NodeNameTask {
     /// Runs until the agent stops.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        if saved_name(&self.data_dir).ok().flatten().as_ref() != Some(&self.name) {
+        let saved = bounded::read_to_string(&self.data_dir.join(NODE_NAME_FILE));
+        if saved.ok() != Some(file_text(&self.name)) {
             self.wait_until_registered().await;
             while let Err(error) = self.save().await {
                 tracing::warn!("cannot save the node's name: {error:#}");
@@ -46,7 +48,7 @@ impl NodeNameTask {
     }
 
     async fn save(&self) -> anyhow::Result<()> {
-        let (path, line) = (self.data_dir.join(NODE_NAME_FILE), format!("{}\n", self.name));
-        spawn_blocking(move || write_atomic(&path, line.as_bytes(), MODE_PRIVATE)).await?
+        let (path, text) = (self.data_dir.join(NODE_NAME_FILE), file_text(&self.name));
+        spawn_blocking(move || write_atomic(&path, text.as_bytes(), MODE_PRIVATE)).await?
     }
 }

@@ -101,9 +101,7 @@ pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Con
     }
     let wants_proxy = |number: usize| options.proxy || (inherited.proxy && is_new[number]);
     let uploads = Uploads::choose(&binaries, &fleet, &plan, &facts, output)?;
-    let supports_keys = uploads.all(|binary| binary.supports_keys);
-    let key = supports_keys.then(|| cluster_key(&plan, rings, options.encrypt || !options.no_encrypt));
-    let key = with_given_key(&plan, key.transpose()?.flatten(), options.key.take())?;
+    let key = choose_key(&plan, rings, &uploads, options.key.take(), &options)?;
     let federation = Federation::choose(options.wan.clone(), &plan, &facts, key.is_some())?;
     federation.check_binaries(&fleet, &uploads.keeps, &uploads.binaries, output)?;
     let command = machines.command_for(&options.hosts, &["secure"]);
@@ -141,11 +139,7 @@ pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Con
         units(&plan, number, facts, choices, output)
     };
     let units = facts.iter().enumerate().map(units_for).collect::<anyhow::Result<Vec<_>>>()?;
-    if !options.no_snapshot
-        && let Some(member) = uploads.first_upgraded(&fleet, &facts)?
-    {
-        backup::before_upgrade(member, output)?;
-    }
+    save_before_upgrade(&fleet, &facts, &uploads, &options, output)?;
     let may_change_later =
         has_scheduler || federation.restarts_agents() || all.iter().any(|at| network.changes(*at));
     let wants_proxy: Vec<bool> = all.iter().map(|number| wants_proxy(*number)).collect();
@@ -187,6 +181,35 @@ pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Con
         runs_applications,
     };
     completion.run(&mut fleet, machines, &options, output)
+}
+
+/// The cluster key that new machines get, if any.
+fn choose_key(
+    plan: &Plan,
+    rings: Vec<Option<KeyRing>>,
+    uploads: &Uploads<'_>,
+    given: Option<ClusterKey>,
+    options: &Options,
+) -> anyhow::Result<Option<ClusterKey>> {
+    let supports_keys = uploads.all(|binary| binary.supports_keys);
+    let key = supports_keys.then(|| cluster_key(plan, rings, options.encrypt || !options.no_encrypt));
+    with_given_key(plan, key.transpose()?.flatten(), given)
+}
+
+/// Saves a snapshot if the command is about to replace the binary of a member.
+fn save_before_upgrade(
+    fleet: &Fleet,
+    facts: &[Facts],
+    uploads: &Uploads<'_>,
+    options: &Options,
+    output: &mut dyn Console,
+) -> anyhow::Result<()> {
+    if !options.no_snapshot
+        && let Some(member) = uploads.first_upgraded(fleet, facts)?
+    {
+        backup::before_upgrade(member, output)?;
+    }
+    Ok(())
 }
 
 /// Refuses ACME settings that could have no effect.
