@@ -72,7 +72,8 @@ fn documented_commands_work(project: &Project) {
         "`corediscover app -p operated start web",
     );
     until_ok(TIMEOUT, || {
-        let output = project.run("corediscover explain web 2>&1 || echo failed");
+        let output = project
+            .run("command corediscover explain --machines host-1 --ssh-timeout 1m web 2>&1 || echo failed");
         if output.contains("whether it is stopped") && output.ends_with("failed\n") {
             Ok(())
         } else {
@@ -162,7 +163,8 @@ fn other_machines_are_reached_through_the_first(project: &Project, machines: &[M
     // A colleague remembers only the machine that it can reach, but can name the others.
     let list = project.run(
         "export XDG_CONFIG_HOME=$HOME/colleague; unset COREDISCOVER_MACHINES
-        corediscover cluster add --known-hosts first host-1 && corediscover fleet undrain host-3 && corediscover cluster list",
+        command corediscover cluster add --timeout 1m --known-hosts first host-1
+        corediscover fleet undrain host-3; command corediscover cluster list",
     );
     assert!(list.ends_with("default  host-1\n"), "{list}");
 
