@@ -10,7 +10,6 @@ use crate::wait::eventually;
 pub(crate) const CONTAINER: &str = "shop";
 pub(crate) const SERVICE: &str = "web";
 pub(crate) const NAME: &str = "web.service.consul";
-const BACKUP: &str = "/root/backup.json";
 
 /// Returns the commands quoted in backticks in a message.
 fn commands(text: &str) -> Vec<&str> {
@@ -30,11 +29,15 @@ pub(crate) fn recovers_from_losing_the_only_server(site: &Site<'_>, server: &Mac
     );
     let (_, advice) = stderr.split_once(&meaning).unwrap_or_else(|| panic!("{stderr}"));
     let printed = commands(advice);
-    let [backup, recover, import, ..] = printed[..] else { panic!("{advice}") };
+    let [backup, recover, restore, ..] = printed[..] else { panic!("{advice}") };
     status_lists_the_container(site, server, client);
 
     client.run(&[INSTALLED, "kv", "put", "app/port", "6379"]);
-    client.run(&["sh", "-ec", &backup.replace("FILE", BACKUP)]);
+    let on_workstation = |command: &str| {
+        let (code, _, stderr) = site.run_shell(&command.replace("FILE", "~/backup.snap"));
+        assert_eq!(code, 0, "{command}: {stderr}");
+    };
+    on_workstation(backup);
     server.power_off();
     eventually(TIMEOUT, &format!("{} mentions recovery in its status", client.name), || {
         let status = client.try_run(&[INSTALLED, "status"]).stdout;
@@ -43,7 +46,7 @@ pub(crate) fn recovers_from_losing_the_only_server(site: &Site<'_>, server: &Mac
     let looked = String::from_utf8(client.try_run(&["sh", "-c", recover]).stderr).unwrap();
     let exact = commands(&looked).into_iter().find(|command| command.contains(" recover --cluster "));
     client.until(&["sh", "-c", exact.unwrap_or_else(|| panic!("{looked}"))], |_| true);
-    client.run(&["sh", "-ec", &import.replace("FILE", BACKUP)]);
+    on_workstation(restore);
     assert_eq!(client.run(&[INSTALLED, "kv", "get", "app/port"]), "6379");
     until_resolved(client, NAME, &[&client.address]);
     client.run(&[INSTALLED, "force-leave", "--prune", &server.name]);

@@ -32,6 +32,8 @@ use crate::message::{self, Body, MACHINE_TOKEN_PLACEHOLDER, TOKEN_HEADER};
 
 /// The subcommand that runs [`crate::relay::serve_agent`].
 const RELAY: [&str; 2] = ["operator", "relay-agent"];
+/// The response lists the ids that the cluster had before its recoveries.
+const SERVERS_PATH: &str = "/v1/operator/servers";
 /// The delay after a failure to accept, such as a lack of file descriptors.
 const ACCEPT_DELAY: Duration = Duration::from_millis(100);
 
@@ -140,11 +142,15 @@ impl Destination {
             }
             result => result,
         };
+        let is_successor = |servers: Value| {
+            servers["Predecessors"].as_array().is_some_and(|ids| ids.iter().any(|id| id == wanted))
+        };
         let compare = async {
             // The agent knows the first id even without servers. The scheduler's id differs from it after a recovery.
             anyhow::Ok(
                 read("/v1/agent/self").await?["Member"]["Tags"]["cluster"] == wanted
-                    || read(&format!("{STATE_PATH}?stale")).await?["Cluster"] == wanted,
+                    || read(&format!("{STATE_PATH}?stale")).await?["Cluster"] == wanted
+                    || read(SERVERS_PATH).await.is_ok_and(is_successor),
             )
         };
         let is_same = compare.await.with_context(|| {
@@ -167,7 +173,7 @@ fn with_terminal_guard<T>(log_in: impl FnOnce() -> anyhow::Result<T>) -> anyhow:
 fn other_cluster(machine: &str) -> anyhow::Error {
     fault(
         format!("the remembered machine {machine} now belongs to another cluster"),
-        "if the cluster was rebuilt or recovered, run `corediscover cluster add HOST` with one of its machines",
+        "if the cluster was rebuilt, run `corediscover cluster add HOST` with one of its machines",
     )
 }
 
