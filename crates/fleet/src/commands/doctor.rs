@@ -59,10 +59,8 @@ pub fn run(machines: &MachineOptions, options: &Options, output: &mut dyn Consol
 fn from_here(common: &Common, fleet: &Fleet) -> Common {
     let mut common = common.clone();
     let fix = common.finding.fix.as_str();
-    let is_remote =
-        !["fleet", "app", "deploy"].iter().any(|name| fix.starts_with(&format!("corediscover {name}")));
     let machine = fleet.machines.iter().find(|machine| common.machines.first() == Some(&machine.target.name));
-    if let Some(machine) = machine.filter(|_| is_remote) {
+    if let Some(machine) = machine.filter(|_| is_for_reporting_machine(fix)) {
         let ssh = ["corediscover", "fleet", "ssh", &machine.target.name];
         let more = if common.machines.len() > 1 { " # then check the other machines again" } else { "" };
         // Under sudo, the machine has already quoted the fix as one command.
@@ -75,4 +73,26 @@ fn from_here(common: &Common, fleet: &Fleet) -> Common {
         common.finding.fix = format!("{} {command}{more}", command_line(&ssh));
     }
     common
+}
+
+/// A comment such as `# on the clone` names another place, and running that fix on the reporting machine could do harm.
+fn is_for_reporting_machine(fix: &str) -> bool {
+    let is_for_workstation =
+        ["fleet", "app", "deploy"].iter().any(|name| fix.starts_with(&format!("corediscover {name}")));
+    let names_place = [" # on ", " # in "].iter().any(|comment| fix.contains(comment));
+    !is_for_workstation && !names_place && !fix.starts_with('#')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_for_reporting_machine;
+
+    #[test]
+    fn fix_for_another_machine_is_not_sent_to_the_one_that_has_reported_it() {
+        assert!(is_for_reporting_machine(
+            "sudo sh -c 'systemctl start docker' # after solving the cause above"
+        ));
+        assert!(!is_for_reporting_machine("sudo sh -c 'corediscover operator reset' # on the clone"));
+        assert!(!is_for_reporting_machine("corediscover fleet up --network"));
+    }
 }
