@@ -199,6 +199,7 @@ pub(crate) async fn servers(api: &Api, request: &Request) -> Result<ApiResponse,
         "Failure": api.agent.replica.load().servers().failure,
         "NoReplacement": why_no_client_can_serve(&members, api.agent.replica.load().protocol()),
         "Epoch": report.epoch,
+        "Predecessors": report.predecessors,
     }))
 }
 
