@@ -205,12 +205,8 @@ pub(crate) fn doctor_detects_faults(site: &Site<'_>) {
     assert!(found.contains(&format!("error: {third}: the clock is ")), "{found}");
     let (_, rest) = found.split_once(&symptom).unwrap();
     let fix = rest.lines().find_map(|line| line.strip_prefix("  fix: ")).unwrap();
-    let words = corediscover_base::unit_file::words(fix.split(" # then").next().unwrap());
-    assert_eq!(
-        site.run(site.binary, &words[1..].iter().map(String::as_str).collect::<Vec<_>>()).0,
-        0,
-        "{fix}"
-    );
+    let (code, _, stderr) = site.run_shell(fix);
+    assert_eq!(code, 0, "{fix}: {stderr}");
     let (_, stderr) = site.up(4);
     assert_eq!(stderr.matches(": nothing to change\n").count(), 3, "{stderr}");
     assert!(stderr.contains(&format!("{second}: started {REGISTRATOR}, which had stopped\n")), "{stderr}");

@@ -81,10 +81,12 @@ pub(crate) fn grows_to_three_servers(site: &Site<'_>) {
         (site.exec)(2, &["iptables", "-w", action, "OUTPUT", "-p", "tcp", "--dport", "8301", "-j", "DROP"]);
     };
     firewall("-I");
-    let (code, table, stderr) = site.fleet(&[&["up", "--wait", "5s"], &hosts[..]].concat());
+    let (code, table, stderr) = site.fleet(&[&["up"], &hosts[..]].concat());
     firewall("-D");
-    let alone = format!("error: {}: the agent did not join a cluster with a leader within 5s", hosts[2]);
-    assert!(code == 1 && table.is_empty() && stderr.contains(&alone), "{code}: {table}{stderr}");
+    let cause = format!("from {}: no response on 8301/tcp", hosts[2]);
+    assert!(code == 1 && table.is_empty() && stderr.contains(&cause), "{code}: {table}{stderr}");
+    assert!(stderr.contains("error: nothing was installed"), "{stderr}");
+    let (_, stderr) = site.up(3);
     assert!(stderr.contains("existing members keep their binary"), "{stderr}");
 
     (site.until)("the third machine joins", &mut || {
@@ -98,7 +100,8 @@ pub(crate) fn grows_to_three_servers(site: &Site<'_>) {
     }
     let warning = stderr.split_once("\nwarning: 1 server for 3 machines: ");
     let (_, warning) = warning.unwrap_or_else(|| panic!("{stderr}"));
-    (site.exec)(0, &["sh", "-c", commands(warning)[0]]);
+    let (code, _, stderr) = site.run_shell(commands(warning)[0]);
+    assert_eq!(code, 0, "{stderr}");
     (site.until)("the cluster has three voters", &mut || {
         (site.exec)(0, &[INSTALLED, "status"]).contains(" 3 voters, 1 may fail\n")
     });

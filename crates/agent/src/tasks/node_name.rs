@@ -27,7 +27,7 @@ pub(crate) struct NodeNameTask {
 impl NodeNameTask {
     /// Runs until the agent stops.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        let saved = bounded::read_to_string(&self.data_dir.join(NODE_NAME_FILE));
+        let saved = bounded::read_to_string(self.data_dir.join(NODE_NAME_FILE));
         if saved.ok() != Some(file_text(&self.name)) {
             self.wait_until_registered().await;
             while let Err(error) = self.save().await {
