@@ -99,6 +99,12 @@ impl Entry {
         self.machines.keys().any(|id| other.has_member(id))
     }
 
+    /// Forgets the machines that are members of `other`.
+    fn release(&mut self, other: &Self) {
+        self.machines.retain(|id, _| !other.has_member(id));
+        self.nodes.retain(|id, _| !other.has_member(id));
+    }
+
     fn has_member(&self, machine_id: &str) -> bool {
         self.has_machine(machine_id) || self.nodes.contains_key(machine_id)
     }
@@ -169,16 +175,26 @@ impl Clusters {
     pub(super) fn release_moved(&mut self, entry: &Entry) {
         for old in self.clusters.values_mut().filter(|old| old.differs_from(entry)) {
             if !old.machines.keys().all(|id| entry.has_member(id)) {
-                old.machines.retain(|id, _| !entry.has_member(id));
-                old.nodes.retain(|id, _| !entry.has_member(id));
+                old.release(entry);
             }
         }
     }
 
+    /// The name under which this cluster is remembered. If its machines come from several, the one with its id is preferred.
+    pub(super) fn name_for(&self, entry: &Entry) -> Option<&str> {
+        let same = self.name_of(|old| old.shares_machines(entry) && !old.differs_from(entry));
+        same.or_else(|| self.name_of(|old| old.shares_machines(entry)))
+    }
+
     /// Stores an entry, and returns its name. A cluster that was rebuilt on the same machines keeps its name.
     pub(super) fn insert(&mut self, wanted: Option<&str>, mut entry: Entry) -> String {
-        let known = self.name_of(|old| old.shares_machines(&entry)).map(str::to_owned);
+        let known = self.name_for(&entry).map(str::to_owned);
         let old = known.as_ref().and_then(|name| self.clusters.remove(name));
+        // The other machines have moved here from their own clusters.
+        self.clusters.retain(|_, other| {
+            other.release(&entry);
+            !other.machines.is_empty()
+        });
         if let Some(mut old) = old.filter(|old| old.id == entry.id || old.id.is_empty()) {
             // A reinstalled machine has a new machine-id.
             old.machines.retain(|_, target| !entry.machines.values().any(|new| new == target));
@@ -265,6 +281,15 @@ mod tests {
         assert_eq!(clusters.insert(None, with_member(entry("one", &["b"]), "a")), "live");
         assert_eq!(clusters.get("live").unwrap().list(), "a,b");
         assert_eq!(clusters.insert_restored(None, entry("one", &["y"])), "cluster-2");
+    }
+
+    #[test]
+    fn cluster_that_has_absorbed_another_keeps_its_own_name() {
+        let mut clusters = Clusters::default();
+        clusters.insert(Some("live"), entry("one", &["a"]));
+        clusters.insert(Some("alone"), entry("two", &["x"]));
+        assert_eq!(clusters.insert(None, entry("one", &["a", "x"])), "live");
+        assert_eq!(Vec::from_iter(clusters.clusters.keys()), ["live"]);
     }
 
     #[test]

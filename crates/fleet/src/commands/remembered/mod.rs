@@ -66,7 +66,7 @@ pub(super) fn store(
         }
         let variable = name_in_environment().filter(|name| clusters.is_vacant(name, &entry));
         let name = options.cluster.as_deref().or(variable.as_deref());
-        let before = clusters.name_of(|old| old.shares_machines(&entry)).map(str::to_owned);
+        let before = clusters.name_for(&entry).map(str::to_owned);
         let name = match occasion {
             Occasion::Restored => clusters.insert_restored(name, entry),
             Occasion::Formed | Occasion::Added => clusters.insert(name, entry),
