@@ -289,7 +289,7 @@ mod tests {
         clusters.insert(Some("live"), entry("one", &["a"]));
         clusters.insert(Some("alone"), entry("two", &["x"]));
         assert_eq!(clusters.insert(None, entry("one", &["a", "x"])), "live");
-        assert_eq!(Vec::from_iter(clusters.clusters.keys()), ["live"]);
+        assert_eq!(clusters.clusters.keys().collect::<Vec<_>>(), ["live"]);
     }
 
     #[test]
