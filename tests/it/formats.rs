@@ -38,7 +38,7 @@ enum Kind {
 
 /// All files that an agent stores, as paths in the data directory, where `*` matches any name. Archived Raft
 /// directories contain the same files as `raft`.
-const FILES: [(&str, Kind); 22] = [
+const FILES: [(&str, Kind); 23] = [
     ("agent.lock", Kind::Plain),
     ("protection", Kind::Plain),
     ("acl.json", Kind::Json),
@@ -47,6 +47,7 @@ const FILES: [(&str, Kind); 22] = [
     ("tokens/*", Kind::Plain),
     ("incarnation", Kind::Plain),
     ("node-name", Kind::Plain),
+    ("node-name-owner", Kind::Plain),
     ("address.json", Kind::Json),
     ("gossip-birth.json", Kind::Json),
     ("keyring.json", Kind::Json),

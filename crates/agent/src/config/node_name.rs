@@ -7,9 +7,11 @@ use anyhow::Context as _;
 use corediscover_host::hint::WithHint as _;
 use corediscover_host::{bounded, machine_id};
 
-/// The file in the data directory with the name under which the node was last registered. It is plain text, so
-/// that scripts can read it: a line with the name, and one with the machine-id, if the machine has one.
+/// The file in the data directory with the name under which the node was last registered. It is one line of plain
+/// text, so that scripts can read it.
 pub(crate) const NODE_NAME_FILE: &str = "node-name";
+/// The file with the machine-id of the machine that has saved the name, if it has one.
+pub(crate) const OWNER_FILE: &str = "node-name-owner";
 
 /// The name of a node whose configuration has none: the saved name, or else the host name.
 pub(super) fn default_name(
@@ -27,25 +29,19 @@ pub(super) fn default_name(
     Ok(saved)
 }
 
-/// The content of the file for this machine.
-pub(crate) fn file_text(name: &str) -> String {
-    own_machine_id().map_or_else(|| format!("{name}\n"), |id| format!("{name}\n{id}\n"))
-}
-
-fn own_machine_id() -> Option<String> {
+pub(crate) fn own_machine_id() -> Option<String> {
     machine_id::read(Path::new(machine_id::MACHINE_ID_FILE)).ok().map(|id| id.to_string())
 }
 
 /// The name under which the node was last registered. A clone of the machine must not take over that name, so it gets `None`.
 pub fn saved_name(data_dir: &Path) -> anyhow::Result<Option<String>> {
+    let owner = bounded::read_to_string(data_dir.join(OWNER_FILE)).ok();
+    if owner.zip(own_machine_id()).is_some_and(|(owner, own)| owner.trim() != own) {
+        return Ok(None);
+    }
     let path = data_dir.join(NODE_NAME_FILE);
     match bounded::read_to_string(&path) {
-        Ok(text) => {
-            let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
-            let (name, owner) = (lines.next(), lines.next());
-            let is_clone = owner.zip(own_machine_id()).is_some_and(|(owner, own)| owner != own);
-            Ok(name.filter(|_| !is_clone).map(str::to_owned))
-        }
+        Ok(text) => Ok(text.lines().next().filter(|name| !name.trim().is_empty()).map(str::to_owned)),
         // Any user may run `validate`. An agent that cannot use its data directory fails later, with a better message.
         Err(_) if !path.exists() => Ok(None),
         Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(None),

@@ -12,7 +12,7 @@ use corediscover_host::bounded;
 use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 use corediscover_host::runtime::spawn_blocking;
 
-use crate::config::node_name::{NODE_NAME_FILE, file_text};
+use crate::config::node_name::{NODE_NAME_FILE, OWNER_FILE, own_machine_id};
 
 /// The delay after a failed write, for example on a full disk.
 const RETRY_INTERVAL: Duration = Duration::from_mins(1);
@@ -27,8 +27,10 @@ pub(crate) struct NodeNameTask {
 impl NodeNameTask {
     /// Runs until the agent stops.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        let saved = bounded::read_to_string(self.data_dir.join(NODE_NAME_FILE));
-        if saved.ok() != Some(file_text(&self.name)) {
+        let is_saved = |(path, line): &(PathBuf, String)| {
+            bounded::read_to_string(path).is_ok_and(|saved| saved == *line)
+        };
+        if !self.files().iter().all(is_saved) {
             self.wait_until_registered().await;
             while let Err(error) = self.save().await {
                 tracing::warn!("cannot save the node's name: {error:#}");
@@ -47,8 +49,18 @@ impl NodeNameTask {
         }
     }
 
+    /// The paths and their contents. The owner is last, so that a clone never owns the name of its original.
+    fn files(&self) -> Vec<(PathBuf, String)> {
+        let owner = own_machine_id().map(|id| (OWNER_FILE, id));
+        let files = std::iter::once((NODE_NAME_FILE, self.name.clone())).chain(owner);
+        files.map(|(name, text)| (self.data_dir.join(name), format!("{text}\n"))).collect()
+    }
+
     async fn save(&self) -> anyhow::Result<()> {
-        let (path, text) = (self.data_dir.join(NODE_NAME_FILE), file_text(&self.name));
-        spawn_blocking(move || write_atomic(&path, text.as_bytes(), MODE_PRIVATE)).await?
+        let files = self.files();
+        spawn_blocking(move || {
+            files.iter().try_for_each(|(path, line)| write_atomic(path, line.as_bytes(), MODE_PRIVATE))
+        })
+        .await?
     }
 }

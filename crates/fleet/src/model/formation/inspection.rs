@@ -63,9 +63,8 @@ impl Facts {
         let [bootstrap, peers, members] = ["bootstrap", "peers", "members"]
             .map(|name| serde_json::from_str::<Value>(&report.text(name)).unwrap_or_default());
         // A member keeps its node name when its host name changes, but a clone with another machine-id does not.
-        let saved = report.text("node-name");
-        let mut lines = saved.lines().filter(|line| !line.is_empty());
-        if let Some(name) = lines.next().filter(|_| lines.next().is_none_or(|id| id == self.machine_id)) {
+        let is_own = report.text("node-name-owner").split_whitespace().all(|id| id == self.machine_id);
+        if let Some(name) = report.text("node-name").lines().find(|line| is_own && !line.is_empty()) {
             name.clone_into(&mut self.hostname);
         }
         self.cluster = gossiped_cluster(&members, &self.hostname).or_else(|| saved_cluster(&bootstrap));

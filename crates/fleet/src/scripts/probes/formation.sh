@@ -35,6 +35,7 @@ field wan; cat /etc/corediscover/wan.yaml 2>/dev/null
 data=/var/lib/private/corediscover; [ -d $data ] || data=/var/lib/corediscover
 field bootstrap; cat $data/gossip-birth.json 2>/dev/null
 field node-name; cat $data/node-name 2>/dev/null
+field node-name-owner; cat $data/node-name-owner 2>/dev/null
 field peers; cat $data/peers.json 2>/dev/null
 field members; /opt/bin/corediscover members --json 2>/dev/null
 
