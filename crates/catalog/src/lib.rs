@@ -68,4 +68,5 @@ pub mod reserved;
 pub mod schedule;
 pub mod state;
 pub mod sync;
+pub mod volume_backups;
 pub mod watch;

@@ -5,7 +5,8 @@ use serde_json::Value;
 use super::Problem;
 use super::compose::{Project, is_unset};
 
-const EXTENSIONS: &str = "x-routes x-proxy-protocol x-drain x-job x-pinned x-restart-unhealthy x-shared";
+const EXTENSIONS: &str =
+    "x-routes x-backup x-proxy-protocol x-drain x-job x-pinned x-restart-unhealthy x-shared";
 const TOGETHER: &str = "x-together";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

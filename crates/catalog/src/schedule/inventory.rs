@@ -14,6 +14,8 @@ pub const APPLICATIONS: &str = "applications";
 pub const LASTING_CONTAINERS: &str = "lasting-containers";
 /// The ability of a machine to read a container's file in format 2, and to isolate internal networks.
 pub const CONTAINER_FORMAT_2: &str = "container-format-2";
+/// The ability of a machine to take and to hold the backups of volumes.
+pub const VOLUME_BACKUPS: &str = "volume-backups";
 /// A machine reports this among its abilities while its containers cannot resolve names. It is negative, because earlier
 /// executors do not check.
 pub const WITHOUT_RESOLVER: &str = "without-resolver";

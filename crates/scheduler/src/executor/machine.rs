@@ -9,7 +9,8 @@ use corediscover_base::metadata::{Metadata, parse_pairs};
 use corediscover_base::unit_file::lines;
 use corediscover_catalog::network::RESOLVER;
 use corediscover_catalog::schedule::inventory::{
-    APPLICATIONS, ATTACHMENTS, CONTAINER_FORMAT_2, IMAGES, Inventory, LASTING_CONTAINERS, WITHOUT_RESOLVER,
+    APPLICATIONS, ATTACHMENTS, CONTAINER_FORMAT_2, IMAGES, Inventory, LASTING_CONTAINERS, VOLUME_BACKUPS,
+    WITHOUT_RESOLVER,
 };
 use corediscover_catalog::schedule::messages::{Assignment, Health, Plan, Report};
 use corediscover_catalog::schedule::signer::Signer;
@@ -92,9 +93,16 @@ impl<'a> Machine<'a> {
         let saved = unit_files::read_records()?;
         let machine_id = machine_id::read(Path::new(machine_id::MACHINE_ID_FILE))?.to_string();
         let mut inventory = Inventory {
-            abilities: [APPLICATIONS, ATTACHMENTS, CONTAINER_FORMAT_2, IMAGES, LASTING_CONTAINERS]
-                .map(str::to_owned)
-                .into(),
+            abilities: [
+                APPLICATIONS,
+                ATTACHMENTS,
+                CONTAINER_FORMAT_2,
+                IMAGES,
+                LASTING_CONTAINERS,
+                VOLUME_BACKUPS,
+            ]
+            .map(str::to_owned)
+            .into(),
             memory: memory::read(),
             ..Inventory::default()
         };

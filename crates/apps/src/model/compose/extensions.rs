@@ -2,6 +2,7 @@
 
 use serde_json::{Map, Value};
 
+use super::backup::{BACKUP_FORMS, Backup};
 use super::scalars::{Text, Time, is_unset};
 use crate::model::Problem;
 
@@ -12,6 +13,7 @@ const DRAIN_SECONDS_MAX: u64 = 3600;
 #[derive(Debug, Clone, Default)]
 pub struct Extensions {
     pub routes: Vec<Route>,
+    pub backup: Option<Backup>,
     /// The published ports that get the PROXY protocol.
     pub proxy_protocol: Vec<String>,
     pub drain_seconds: Option<u64>,
@@ -37,6 +39,7 @@ impl Extensions {
         let routes = |value: &Value| one_or_many(value).iter().map(route).collect();
         Ok(Self {
             routes: reader.read("x-routes", ROUTE_FORMS, routes)?.unwrap_or_default(),
+            backup: reader.read("x-backup", BACKUP_FORMS, Backup::read)?.flatten(),
             proxy_protocol: reader.list("x-proxy-protocol", "list published TCP ports, as in [2525]")?,
             drain_seconds: reader.read("x-drain", "write it as in 90s or 2m", drain_seconds)?,
             job: reader.switch("x-job")?,
@@ -90,7 +93,7 @@ fn text(value: &Value) -> Result<String, String> {
     Text::try_from(value.clone()).map(|text| text.0)
 }
 
-fn texts(value: &Value) -> Result<Vec<String>, String> {
+pub(super) fn texts(value: &Value) -> Result<Vec<String>, String> {
     one_or_many(value).iter().map(text).collect()
 }
 

@@ -1,5 +1,6 @@
 //! Reads the output of `docker compose config`, whose forms differ a little between releases of Compose.
 
+mod backup;
 mod definitions;
 mod deploy;
 mod extensions;

@@ -1,5 +1,6 @@
 //! Translates a Compose project into one unit file and its attachments for each service.
 
+mod backup;
 mod builder;
 mod files;
 mod local;
@@ -126,6 +127,9 @@ pub fn translate(project: &Project, inputs: &Inputs) -> Result<Translation, Vec<
         problems.extend(builder.add_mounts());
     }
     problems.extend(placement::place(&mut builders, together.is_on).err());
+    if problems.is_empty() {
+        problems.extend(backup::add_policies(&mut builders));
+    }
     let path_notes: BTreeSet<&String> = builders.iter().flat_map(|builder| &builder.path_notes).collect();
     translation.notes.extend(path_notes.into_iter().filter(|_| problems.is_empty()).cloned());
     let mut service_notes = ServiceNotes::default();

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use corediscover_catalog::schedule::application::{ANCHOR_PREFIX, UnitName};
 use corediscover_catalog::schedule::requirements::Requirements;
+use corediscover_catalog::volume_backups::Policy;
 use corediscover_scheduler::model::unit_data::Store;
 
 pub use self::anchor::{anchor_name, anchor_text};
@@ -88,6 +89,7 @@ pub struct Description {
     pub tags: BTreeMap<u16, BTreeSet<String>>,
     /// How long a replica that is being stopped may take to finish its requests.
     pub drain_seconds: u64,
+    pub backup: Option<Policy>,
 }
 
 /// The settings for systemd.

@@ -7,6 +7,7 @@ use corediscover_base::unit_file::unit_options;
 use corediscover_catalog::schedule::STOP_TIMEOUT;
 use corediscover_catalog::schedule::application::{Declaration, PREFIX, PROGRAM, SECTION, UnitName};
 use corediscover_catalog::schedule::requirements::Requirements;
+use corediscover_catalog::volume_backups::Policy;
 
 use super::{Description, EXIT_STOPPED, Mount, Sharing, Supervision, without_replica_rules};
 use crate::model::exposure::Exposure;
@@ -121,6 +122,7 @@ impl Description {
             lines.add(Declaration::TAG, tags.iter().map(|tag| format!("{port} {tag}")));
         }
         lines.add("Drain", Some(self.drain_seconds).filter(|seconds| *seconds > 0));
+        lines.0.extend(self.backup.iter().flat_map(Policy::lines));
         lines.switch(Declaration::STABLE, self.has_stable_addresses);
         lines.switch("Job", self.is_job);
         lines.switch("InPlace", self.is_in_place);
@@ -195,6 +197,7 @@ impl Description {
             has_stable_addresses: last(Declaration::STABLE).is_some(),
             tags: by_first_word(all(Declaration::TAG)),
             drain_seconds: last("Drain").and_then(|seconds| seconds.parse().ok()).unwrap_or_default(),
+            backup: Policy::parse(|key| all(key).collect()),
             rules: Requirements::read("app.service", without_replica_rules(text)).unwrap_or_default(),
         }
     }
