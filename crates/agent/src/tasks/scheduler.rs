@@ -10,6 +10,7 @@ use std::time::Duration;
 use corediscover_agent_core::handle::{Consensus as _, NoLeader, OrderError, ProposeError, Replica, Topic};
 use corediscover_agent_core::telemetry::SCHEDULER_MOVES;
 use corediscover_catalog::limits::bound_report;
+use corediscover_catalog::schedule::application::RECORD_PREFIX;
 use corediscover_catalog::schedule::change::Change;
 use corediscover_catalog::schedule::messages::{Heartbeat, Plan};
 use corediscover_catalog::schedule::rows::Presence;
@@ -23,7 +24,8 @@ use corediscover_host::platform::Platform;
 use corediscover_raft::consensus::Server;
 use corediscover_raft::rpc::Link;
 use corediscover_scheduler::model::liveness::{Assessment, Liveness, Probe};
-use corediscover_scheduler::model::planner::decide;
+use corediscover_scheduler::model::planner::decide_and_respread;
+use corediscover_scheduler::model::respread::{Steadiness, Steady};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -53,6 +55,15 @@ pub(crate) struct Context {
     pub(crate) members: watch::Receiver<MemberList>,
     pub(crate) link: Link,
     pub(crate) platform: Arc<dyn Platform>,
+}
+
+/// Everything on which a decision depends.
+#[derive(Clone, PartialEq, Eq)]
+struct Inputs {
+    /// The indexes of the scheduler's table and of the nodes.
+    indexes: [u64; 2],
+    assessment: Assessment,
+    steady: Steady,
 }
 
 fn log_command(command: ScheduleCommand) -> Command {
@@ -160,9 +171,9 @@ impl Scheduler {
                 changes.changed().await;
             }
             let planning = async {
-                let mut settled = None;
+                let (mut steadiness, mut settled) = (Steadiness::default(), None);
                 loop {
-                    self.plan(&context, &mut settled).await;
+                    self.plan(&context, &mut steadiness, &mut settled).await;
                     if timeout(TICK, changes.changed()).await.is_ok() {
                         sleep(SETTLE).await;
                     }
@@ -202,7 +213,7 @@ impl Scheduler {
     }
 
     /// Writes the next decision, if there is one. `settled` holds the last inputs that needed none.
-    async fn plan(&self, context: &Context, settled: &mut Option<([u64; 2], Assessment)>) {
+    async fn plan(&self, context: &Context, steadiness: &mut Steadiness, settled: &mut Option<Inputs>) {
         let Some((catalog, assessment)) = self.assess().await else { return };
         let table = catalog.table::<Schedule>();
         // Without this entry, an upgraded cluster would store no inventories until an operator's next change.
@@ -212,14 +223,21 @@ impl Scheduler {
                 Err(error) => tracing::warn!(%error, "cannot upgrade the scheduler's table, retrying"),
             }
         }
-        let inputs = ([catalog.table_index::<Schedule>(), catalog.nodes_index()], assessment);
+        let record = |application: &str| catalog.kv_value(&format!("{RECORD_PREFIX}{application}"));
+        let inputs = Inputs {
+            indexes: [catalog.table_index::<Schedule>(), catalog.nodes_index()],
+            assessment,
+            steady: steadiness.observe(table, record, self.began.elapsed()),
+        };
         if settled.as_ref() == Some(&inputs) {
             return;
         }
-        let (time, snapshot, assessment) =
-            (context.platform.wall_seconds(), catalog.clone(), inputs.1.clone());
-        let planning =
-            move || decide(snapshot.table(), &assessment, |node| snapshot.node(node).is_some(), time);
+        let (time, snapshot) = (context.platform.wall_seconds(), catalog.clone());
+        let Inputs { assessment, steady, .. } = inputs.clone();
+        let planning = move || {
+            let is_member = |node: &str| snapshot.node(node).is_some();
+            decide_and_respread(snapshot.table(), &assessment, &steady, is_member, time)
+        };
         let planning = async {
             #[cfg(test)]
             while histories::mutants::is(histories::mutants::Mutant::PlannerStalled) {

@@ -201,7 +201,7 @@ fn of_copies(overview: &Overview, name: &str, unit: &UnitView, alarms: &mut Vec<
         let not_ready =
             |cause: &str| alarm(format!("{name} is not ready on {node}"), cause, log_command(name, node));
         alarms.push(match (copy.state.health, presence) {
-            _ if copy.state.has_finished() => continue,
+            _ if copy.state.has_finished() || unit.respreads_from().is_some() => continue,
             (Health::Failed, _) if copy.state.waits_for_data() => alarm(
                 format!("{name} waits for its data on {node}"),
                 &format!(

@@ -1,11 +1,31 @@
-//! Tracks the copies that hand over to another machine: after a failed pull, and in an update with `StartFirst=true`.
+//! Tracks the copies that hand over to another machine: after a failed pull, in an update with `StartFirst=true`, and
+//! when replicas spread again.
 
 use std::sync::Arc;
 
 use super::Schedule;
 use super::detail::{self, NO_IMAGE};
 use super::messages::{Health, Report};
-use super::rows::{Placement, Role};
+use super::overview::UnitView;
+use super::rows::{Move, Placement, Role};
+
+impl Move {
+    /// The reason of a move that spreads replicas. The planner finds its moves in the log by it, so it must not change.
+    pub const RESPREAD: &'static str = "it has more replicas of the service than another machine";
+
+    pub fn is_respread(&self) -> bool {
+        self.reason == Self::RESPREAD
+    }
+}
+
+impl UnitView {
+    /// The machine whose copy keeps serving while the replica spreads to another one. Such a move is not a problem.
+    pub fn respreads_from(&self) -> Option<&String> {
+        let from = &self.moves.last().filter(|entry| entry.is_respread())?.from;
+        let copy = self.copies.get(from)?;
+        (copy.role == Role::Outgoing && copy.state.health == Health::Ready).then_some(from)
+    }
+}
 
 impl Report {
     /// The token, version and restart count of a copy that cannot start without its image. A failed pull for an

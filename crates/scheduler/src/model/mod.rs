@@ -15,6 +15,7 @@ pub mod planner;
 pub mod progress;
 mod pull_failures;
 pub mod relocation;
+pub mod respread;
 pub mod restore;
 pub mod rollback;
 pub mod run_status;

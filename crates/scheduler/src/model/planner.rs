@@ -1,4 +1,5 @@
-//! Decides which machines run which units. A unit moves only if it cannot stay where it is.
+//! Decides which machines run which units. A unit moves only if it cannot stay where it is, or to spread the replicas
+//! of an application ([`super::respread`]).
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +13,7 @@ use corediscover_catalog::schedule::{Decision, Schedule};
 
 use super::liveness::Assessment;
 use super::pull_failures::{self, PullFailures};
+use super::respread::{self, Candidate, Handover, Steady};
 use super::unhealthy::copies_to_restart;
 use super::volumes::{is_decided, local_data};
 
@@ -26,6 +28,17 @@ const PASSES_MAX: usize = 8;
 pub fn decide(
     stored: &Schedule,
     assessment: &Assessment,
+    is_member: impl Fn(&str) -> bool,
+    time: u64,
+) -> Option<Decision> {
+    decide_and_respread(stored, assessment, &Steady::default(), is_member, time)
+}
+
+/// Like [`decide`]. If nothing else has to change, it may also move one replica to a machine in `steady`.
+pub fn decide_and_respread(
+    stored: &Schedule,
+    assessment: &Assessment,
+    steady: &Steady,
     is_member: impl Fn(&str) -> bool,
     time: u64,
 ) -> Option<Decision> {
@@ -57,7 +70,15 @@ pub fn decide(
     );
     decision.pins.extend(table.update_pins());
     let is_empty = decision.machines.is_empty() && decision.placements.is_empty() && decision.pins.is_empty();
-    (stored.unplanned || !is_empty).then_some(decision)
+    if stored.unplanned || !is_empty {
+        return Some(decision);
+    }
+    if steady.applications.is_empty() {
+        return None;
+    }
+    let (name, placement) = Planner::new(stored, time).respread(steady)?;
+    decision.placements.insert(name.to_owned(), Some(placement));
+    Some(decision)
 }
 
 /// The unit or one of its followers, if it has a pin, or a local volume without `Pinned=false`.
@@ -158,6 +179,19 @@ impl<'a> Planner<'a> {
         self.placements
     }
 
+    /// Begins to move one replica, and returns its placement.
+    fn respread(mut self, steady: &'a Steady) -> Option<(&'a str, Arc<Placement>)> {
+        let candidates = respread::candidates(self.table, &self.board, steady, self.time);
+        let (Candidate { unit, from, .. }, next) = candidates.into_iter().find_map(|candidate| {
+            let next = self.choose_among(candidate.unit, |node| candidate.targets.contains(node))?;
+            Some((candidate, next))
+        })?;
+        self.record_move(unit, from, Move::RESPREAD.to_owned());
+        self.set_role(unit, from, Role::Outgoing);
+        self.assign(unit, next);
+        self.placements.remove_entry(unit)
+    }
+
     /// Forgets a copy that has stopped or whose machine is lost, and releases one that is no longer wanted.
     fn remove_if_gone(&mut self, name: &'a str, node: &str, slot: &Slot, is_fenced: bool) {
         let reason = match self.table.machines.get(node) {
@@ -218,7 +252,10 @@ impl<'a> Planner<'a> {
 
     /// Takes one step towards a single copy on a machine where it can stay.
     fn settle(&mut self, name: &'a str) {
-        self.retry_pull_elsewhere(name);
+        let handover = respread::handover(self.table, name, &self.placements[name], self.time);
+        if handover.is_none() {
+            self.retry_pull_elsewhere(name);
+        }
         let (rules, placement) = (self.wanted[name], self.placements[name].clone());
         match (placement.node(Role::Current), placement.node(Role::Outgoing)) {
             // The previous copy may still be running.
@@ -246,17 +283,27 @@ impl<'a> Planner<'a> {
                     self.assign(name, next);
                 }
             }
-            (Some(new), Some(old)) => {
-                if self.may_stop_outgoing(name, old) {
-                    self.set_role(name, old, Role::Released);
-                } else if self.board.pressure(name, rules, old).is_none()
-                    || self.board.pressure(name, rules, new).is_some()
-                {
+            (Some(new), Some(old)) => match handover.unwrap_or_else(|| self.forced_handover(name, new, old)) {
+                Handover::Waiting => {}
+                Handover::Complete => self.set_role(name, old, Role::Released),
+                Handover::Cancelled(reason) => {
                     self.set_role(name, new, Role::Released);
-                    self.record_move(name, new, "the move was cancelled".to_owned());
+                    self.record_move(name, new, reason.to_owned());
                     self.make_current(name, old);
                 }
-            }
+            },
+        }
+    }
+
+    /// The state of a move that began because the unit could not stay on `old`.
+    fn forced_handover(&self, name: &str, new: &str, old: &str) -> Handover {
+        let has_pressure = |node| self.board.pressure(name, self.wanted[name], node).is_some();
+        if self.may_stop_outgoing(name, old) {
+            Handover::Complete
+        } else if !has_pressure(old) || has_pressure(new) {
+            Handover::Cancelled("the move was cancelled")
+        } else {
+            Handover::Waiting
         }
     }
 

@@ -11,6 +11,7 @@ mod pinning;
 mod placement;
 mod recorded;
 mod resources;
+mod respread;
 mod resubmission;
 mod stored_attachments;
 
