@@ -36,6 +36,8 @@
 //!   the unit's login on every machine. The planner moves a new copy whose pull has failed instead.
 //! - The guard runs in the unit and not in the executor, because systemd also starts units by itself.
 //! - The records of the guard are on the machines and not in the log, so a snapshot restore cannot revive an old copy.
+//! - A scheduled job is one unit in the table, and the executor derives its timer (`model/timers.rs`).
+//! - The leader finds a move that spreads replicas by its recorded reason (`model/respread.rs`), so the table has no new field.
 //! - `StartFirst=` uses a second machine, because systemd cannot run two versions of one unit.
 //! - The operations reach the cluster through [`operations::transport::Transport`], so that this crate needs no SSH
 //!   client. The crate `fleet` implements the trait over SSH.

@@ -1,6 +1,7 @@
 //! The files through which a unit's own processes report to the executor.
 //!
-//! The [`RunStatus`] is below `/run`. The [`ContainerRecord`] is on disk, because a container survives a reboot.
+//! The [`RunStatus`] is below `/run`. The [`ContainerRecord`] and the [`JobRuns`] are on disk, because a container and
+//! the result of a run survive a reboot.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -13,6 +14,7 @@ use corediscover_host::files::{
 use corediscover_host::versioned::Format;
 use serde::{Deserialize, Serialize};
 
+use crate::model::job_runs::JobRuns;
 use crate::model::run_status::RunStatus;
 
 const STATUS_DIRECTORY: &str = "/run/corediscover-runs";
@@ -30,6 +32,10 @@ pub struct ContainerRecord {
 
 fn records_directory() -> PathBuf {
     Path::new(STATE_DIRECTORY).join("containers")
+}
+
+fn job_runs_directory() -> PathBuf {
+    Path::new(STATE_DIRECTORY).join("job-runs")
 }
 
 fn write(directory: &Path, unit: &str, content: &impl Serialize) -> anyhow::Result<()> {
@@ -62,6 +68,19 @@ pub(crate) fn remove_status(unit: &str) -> anyhow::Result<()> {
     remove(&Path::new(STATUS_DIRECTORY).join(unit))
 }
 
+/// A missing or damaged file gives `None`, because the next run writes a new one.
+pub(crate) fn read_job_runs(unit: &str) -> Option<JobRuns> {
+    FORMAT.decode(&read_if_there(&job_runs_directory().join(unit)).ok()??).ok()
+}
+
+/// Changes the runs of a scheduled job, and writes them only if they differ.
+pub fn update_job_runs(unit: &str, change: impl FnOnce(&mut JobRuns)) -> anyhow::Result<()> {
+    let before = read_job_runs(unit).unwrap_or_default();
+    let mut after = before.clone();
+    change(&mut after);
+    if after == before { Ok(()) } else { write(&job_runs_directory(), unit, &after) }
+}
+
 pub fn read_container_record(unit: &str) -> anyhow::Result<Option<ContainerRecord>> {
     let path = records_directory().join(unit);
     let advice = "delete the file; a container that has finished then runs once more";
@@ -73,20 +92,32 @@ pub fn write_container_record(unit: &str, record: &ContainerRecord) -> anyhow::R
     write(&records_directory(), unit, record)
 }
 
+/// Also removes the unit's [`JobRuns`], which would be outdated if the job returned to this machine.
 pub fn remove_container_record(unit: &str) -> anyhow::Result<()> {
+    remove(&job_runs_directory().join(unit))?;
     remove(&records_directory().join(unit))
 }
 
-/// The units that have a [`ContainerRecord`].
+/// The units that have a [`ContainerRecord`] or [`JobRuns`].
 pub fn units_with_containers() -> BTreeSet<String> {
-    let entries = std::fs::read_dir(records_directory()).into_iter().flatten().flatten();
+    let entries = [records_directory(), job_runs_directory()].into_iter().flat_map(std::fs::read_dir).flatten().flatten();
     let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
     names.filter(|name| name.ends_with(".service")).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{ContainerRecord, FORMAT};
+    use super::{ContainerRecord, FORMAT, JobRuns};
+    use crate::model::job_runs::EndedRun;
+    use crate::model::run_status::ExitCause;
+
+    #[test]
+    fn job_runs_of_format_1_open_whole() {
+        let fixture = include_bytes!("../../../tests/fixtures/jobs-1/runs.json");
+        let last = EndedRun { started: 1_704_078_000, exit: Some(ExitCause::Status(3)) };
+        let wanted = JobRuns { current: Some(1_704_164_400), last: Some(last) };
+        assert_eq!(FORMAT.decode::<JobRuns>(fixture).unwrap(), wanted);
+    }
 
     #[test]
     fn container_record_of_format_1_opens_whole() {

@@ -54,3 +54,30 @@ fn finished_service_has_no_alarm() {
     unit.copies.get_mut("a").unwrap().state.detail = with_log(FINISHED, "done");
     assert_eq!(messages(Presence::Online, vec![unit]), "");
 }
+
+#[test]
+fn scheduled_job_has_an_alarm_only_after_a_failed_run_or_during_an_overdue_one() {
+    let job = "the job report of the application shop";
+    for (desired, detail, expected) in [
+        (Phase::Launched, "its next run is at 2024-01-01T03:00:00Z", String::new()),
+        (Phase::Launched, "its last run at 2024-01-01T03:00:00Z succeeded", String::new()),
+        (Phase::Launched, "it has been running since 2024-01-01T03:00:00Z", String::new()),
+        (Phase::Launched, "its last run at 2024-01-01T03:00:00Z failed: interrupted", format!("{job} has failed")),
+        (Phase::Loaded, "its last run at 2024-01-01T03:00:00Z failed: interrupted", String::new()),
+        (
+            Phase::Launched,
+            "it has been running since 2024-01-01T03:00:00Z; that delays its next run",
+            format!("{job} is overdue"),
+        ),
+    ] {
+        let mut unit = UnitView { desired, ..launched("x", Health::Ready) };
+        unit.copies.get_mut("a").unwrap().state.detail = detail.to_owned();
+        let overview = Overview {
+            machines: [("a".to_owned(), MachineView::default())].into(),
+            units: [("app.shop.report@cron-1.service".to_owned(), unit)].into(),
+            ..Overview::default()
+        };
+        let found = alarms::of(&overview, &Schedule::default());
+        assert_eq!(found.into_iter().map(|alarm| alarm.message).collect::<String>(), expected);
+    }
+}

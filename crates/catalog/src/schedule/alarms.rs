@@ -12,6 +12,7 @@ use super::Schedule;
 use super::application::{UnitName, accept_data_command};
 use super::attachments::{DIGEST_KEY, depends_on_instance};
 use super::detail::WAITS_FOR_DATA;
+use super::jobs::JobReport;
 use super::messages::Health;
 use super::overview::{Alarm, Overview, UnitView};
 use super::pins::PinView;
@@ -73,6 +74,7 @@ pub(super) fn of(overview: &Overview, table: &Schedule) -> Vec<Alarm> {
     of_units(overview, &mut alarms);
     of_templates(overview, table, &mut alarms);
     of_applications(overview, &mut alarms);
+    of_scheduled_jobs(overview, &mut alarms);
     alarms
 }
 
@@ -291,6 +293,38 @@ fn of_applications(overview: &Overview, alarms: &mut Vec<Alarm>) {
             ),
             COMPARE_REPLICAS.to_owned(),
         ));
+    }
+}
+
+/// Reports the failed and the overdue runs. A message names no run, so that it stays the same until the problem ends.
+fn of_scheduled_jobs(overview: &Overview, alarms: &mut Vec<Alarm>) {
+    for (name, view) in overview.application_units().filter(|(name, _)| name.is_scheduled()) {
+        let (unit, UnitName { application, service, .. }) = (name.unit(), name);
+        let job = format!("the job {service} of the application {application}");
+        for (node, copy) in view.current() {
+            let JobReport { current, last, .. } = JobReport::of(&copy.state);
+            if let Some(run) = last
+                && let Some(failure) = run.failure
+            {
+                let cause = format!(
+                    "its run at {} on {node} did not succeed ({failure}). The next good run ends this alarm; to start \
+                     one now, run `systemctl start {}` on {node}",
+                    run.started,
+                    quote(&unit)
+                );
+                alarms.push(alarm(format!("{job} has failed"), &cause, log_command(&unit, node)));
+            }
+            if let Some(run) = current.filter(|run| run.is_overdue) {
+                let cause = format!(
+                    "its run at {} on {node} has not ended, and the next one waits for it. If it hangs, run \
+                     `corediscover app -p {} restart {}` on your workstation",
+                    run.started,
+                    quote(application),
+                    quote(service)
+                );
+                alarms.push(alarm(format!("{job} is overdue"), &cause, log_command(&unit, node)));
+            }
+        }
     }
 }
 

@@ -49,6 +49,12 @@ const ROUTINE: [&str; 7] = [
     "Consumed ",
 ];
 
+/// The detail of a ready replica that has restarted since its machine booted. The web interface reads it in `apps.js`.
+pub fn restarted(count: u32, last_exit: &str) -> String {
+    let times = if count == 1 { "time" } else { "times" };
+    format!("it has restarted {count} {times} (last exit: {last_exit})")
+}
+
 /// Appends the last distinct lines of `log` to a cause.
 pub fn with_log(cause: &str, log: &str) -> String {
     let (mut lines, mut bytes) = (Vec::new(), 0);

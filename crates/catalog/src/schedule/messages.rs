@@ -60,7 +60,8 @@ pub struct UnitState {
     pub active: String,
     pub sub: String,
     pub health: Health,
-    /// The reason for any health but `Ready`, in the format of [`super::detail`].
+    /// The reason for any health but `Ready`, in the format of [`super::detail`]. A ready replica has its
+    /// [restarts](super::detail::restarted) here, and a scheduled job its [runs](super::jobs).
     pub detail: String,
     /// The names of the unit's registered services.
     pub services: BTreeSet<String>,

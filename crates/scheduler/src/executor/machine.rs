@@ -12,6 +12,7 @@ use corediscover_catalog::schedule::inventory::{
     APPLICATIONS, ATTACHMENTS, CONTAINER_FORMAT_2, IMAGES, Inventory, LASTING_CONTAINERS, VOLUME_BACKUPS,
     WITHOUT_RESOLVER,
 };
+use corediscover_catalog::schedule::jobs;
 use corediscover_catalog::schedule::messages::{Assignment, Health, Plan, Report};
 use corediscover_catalog::schedule::signer::Signer;
 use corediscover_catalog::schedule::{LEASE, METADATA_FILE, SIGNERS_FILE, STATE_DIRECTORY};
@@ -100,6 +101,7 @@ impl<'a> Machine<'a> {
                 IMAGES,
                 LASTING_CONTAINERS,
                 VOLUME_BACKUPS,
+                jobs::ABILITY,
             ]
             .map(str::to_owned)
             .into(),
@@ -246,6 +248,15 @@ impl<'a> Machine<'a> {
         self.observer.observe(names, &changing).await
     }
 
+    fn read_run_files(&mut self, names: &[String]) {
+        let time = jiff::Timestamp::now().as_second();
+        let statuses = names.iter().filter_map(|name| Some((name.clone(), run_files::read_status(name)?)));
+        self.executor.set_run_statuses(&statuses.collect(), time);
+        let scheduled = names.iter().filter(|name| jobs::is_scheduled(name));
+        let runs = scheduled.filter_map(|name| Some((name.clone(), run_files::read_job_runs(name)?)));
+        self.executor.set_job_runs(&runs.collect(), time);
+    }
+
     fn finish_image_jobs(&mut self) {
         for (request, result) in self.images.take_finished() {
             self.executor.finish_request(&request, result, self.began.elapsed());
@@ -284,8 +295,7 @@ impl<'a> Machine<'a> {
         let services = self.read_errors.check("cannot read the agent's services", services);
         let observed = self.observe(&names, read_lease_end()).await?;
         // A unit writes its status before it exits, so the statuses are read after systemd's states.
-        let statuses = names.iter().filter_map(|name| Some((name.clone(), run_files::read_status(name)?)));
-        self.executor.set_run_statuses(&statuses.collect(), jiff::Timestamp::now().as_second());
+        self.read_run_files(&names);
         let lease_end = read_lease_end();
         let inputs = Inputs {
             systemd: &observed,

@@ -1,12 +1,16 @@
 //! Runs systemctl. Only options that systemd 219 has are used.
+//!
+//! The name of a scheduled job stands for its service and its timer together ([`crate::model::timers`]).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use corediscover_base::unit_name::is_template;
+use corediscover_catalog::schedule::jobs::timer_of;
 use corediscover_host::program;
 
 use crate::model::executor::Observed;
+use crate::model::timers::combine;
 
 const TIMEOUT: Duration = Duration::from_mins(1);
 /// Longer than the timeouts of `ExecStop=` and SIGTERM together, with systemd's defaults.
@@ -22,6 +26,11 @@ async fn systemctl(words: &[&str], units: &[String], timeout: Duration) -> anyho
     }
     let line: Vec<&str> = words.iter().copied().chain(["--"]).chain(units).collect();
     program::run("systemctl", &line, timeout).await
+}
+
+/// The timers come first, so that they start no service that has just been stopped.
+fn with_timers(units: &[String]) -> Vec<String> {
+    units.iter().filter_map(|name| timer_of(name)).chain(units.iter().cloned()).collect()
 }
 
 pub(super) async fn observe(units: &[String]) -> anyhow::Result<BTreeMap<String, Observed>> {
@@ -44,10 +53,18 @@ pub(super) async fn observe(units: &[String]) -> anyhow::Result<BTreeMap<String,
         sub: "dead".to_owned(),
         ..Observed::default()
     };
-    let output = systemctl(&["show", PROPERTIES], units, TIMEOUT).await?;
+    let output = systemctl(&["show", PROPERTIES], &with_timers(units), TIMEOUT).await?;
     let templates =
         units.iter().filter(|name| is_template(name)).map(|name| (name.clone(), template.clone()));
-    Ok(output.split_terminator("\n\n").map(parse).chain(templates).collect())
+    let mut states: BTreeMap<_, _> = output.split_terminator("\n\n").map(parse).chain(templates).collect();
+    for name in units {
+        if let Some(timer) = timer_of(name).and_then(|timer| states.remove(&timer))
+            && let Some(state) = states.get_mut(name)
+        {
+            *state = combine(std::mem::take(state), &timer);
+        }
+    }
+    Ok(states)
 }
 
 /// Lists those of the units that are not inactive. Unlike [`observe`], it needs only one request to systemd.
@@ -62,24 +79,25 @@ pub(super) async fn reload() -> anyhow::Result<()> {
 /// Clears the failed state and the start rate limit.
 pub(super) async fn reset(units: &[String]) {
     // This fails for units that systemd does not have in memory, which need no reset.
-    drop(systemctl(&["reset-failed"], units, TIMEOUT).await);
+    drop(systemctl(&["reset-failed"], &with_timers(units), TIMEOUT).await);
 }
 
 pub(super) async fn start(units: &[String]) -> anyhow::Result<()> {
-    systemctl(&["--no-block", "start"], units, TIMEOUT).await.map(drop)
+    let units: Vec<String> = units.iter().map(|name| timer_of(name).unwrap_or_else(|| name.clone())).collect();
+    systemctl(&["--no-block", "start"], &units, TIMEOUT).await.map(drop)
 }
 
 pub(super) async fn stop(units: &[String]) -> anyhow::Result<()> {
-    systemctl(&["--no-block", "stop"], units, TIMEOUT).await.map(drop)
+    systemctl(&["--no-block", "stop"], &with_timers(units), TIMEOUT).await.map(drop)
 }
 
 /// Stops units without waiting for those that are ordered after them, which have no bound on their stop time.
 pub(super) async fn stop_at_once(units: &[String]) -> anyhow::Result<()> {
-    systemctl(&["--no-block", "--job-mode=ignore-dependencies", "stop"], units, TIMEOUT).await.map(drop)
+    systemctl(&["--no-block", "--job-mode=ignore-dependencies", "stop"], &with_timers(units), TIMEOUT).await.map(drop)
 }
 
 pub(super) async fn stop_and_wait(units: &[String]) -> anyhow::Result<()> {
     let mut running = observe(units).await?;
     running.retain(|_, observed| !observed.is_down());
-    systemctl(&["stop"], &running.into_keys().collect::<Vec<_>>(), STOP_TIMEOUT).await.map(drop)
+    systemctl(&["stop"], &with_timers(&Vec::from_iter(running.into_keys())), STOP_TIMEOUT).await.map(drop)
 }

@@ -8,6 +8,7 @@ use anyhow::Context as _;
 use corediscover_base::unit_file::{hash, unit_options};
 use corediscover_catalog::schedule::STOP_TIMEOUT;
 use corediscover_catalog::schedule::application::{Declaration, PROGRAM};
+use corediscover_catalog::schedule::jobs::{is_scheduled, timer_of};
 use corediscover_catalog::schedule::messages::Assignment;
 use corediscover_catalog::schedule::requirements::Requirements;
 use corediscover_catalog::schedule::rows::SignedUnit;
@@ -23,6 +24,7 @@ use super::{create_directory, logins, systemd};
 use crate::model::attach::usage::can_read_logins;
 use crate::model::executor::Installed;
 use crate::model::guard::GuardedStores;
+use crate::model::timers::{schedule_of, timer_text};
 use crate::run_files;
 use crate::unmanaged::{LOADED, SYSTEM, TARGET, UNITS};
 
@@ -89,6 +91,7 @@ impl UnitFiles {
         systemd::reset(&surplus).await;
         for name in surplus {
             self.needs_reload = true;
+            timer_of(&name).map_or(Ok(()), |timer| remove(&Path::new(DIRECTORY).join(timer)))?;
             remove(&Path::new(DIRECTORY).join(&name))?;
             remove(&drop_ins(&name).join(LAST_DROP_IN))?;
             run_files::remove_status(&name)?;
@@ -133,7 +136,14 @@ fn install(assignment: &Assignment) -> anyhow::Result<()> {
     // A restart of the executor must not change the result of `installed_at`.
     if read_if_there(&path)?.as_deref() != Some(text.as_bytes()) {
         run_files::remove_status(name)?;
+        // A run that is still on record has ended with a crash of the machine. A full disk must not keep units from starting.
+        if let Err(error) = run_files::update_job_runs(name, |runs| runs.end(None)) {
+            tracing::warn!("cannot record the interrupted run of {name}: {error:#}");
+        }
         write_atomic(&path, text.as_bytes(), MODE_PUBLIC)?;
+    }
+    if let Some((timer, cron)) = timer_of(name).zip(schedule_of(name, text)) {
+        write_atomic(&Path::new(DIRECTORY).join(timer), timer_text(&cron).as_bytes(), MODE_PUBLIC)?;
     }
     tracing::info!(version, "installed {name}");
     if Path::new(LOADED).join(name).exists() {
@@ -181,9 +191,15 @@ fn drop_in(Assignment { unit, token, .. }: &Assignment) -> String {
         return head;
     }
     // systemd kills only Docker's client, so the container is killed too, before the unit's own cleanup.
-    let kills = containers(&unit.name, &unit.text)
-        .into_iter()
-        .filter_map(|found| Some(format!("-/usr/bin/env {} kill {}", found.engine, found.name?)));
+    let kills = containers(&unit.name, &unit.text).into_iter().filter_map(|found| {
+        let kill = format!("{} kill {}", found.engine, found.name?);
+        // Docker would add an error to the log of every run that has ended by itself.
+        Some(if is_scheduled(&unit.name) {
+            format!("-/bin/sh -c '{kill} >/dev/null 2>&1'")
+        } else {
+            format!("-/usr/bin/env {kill}")
+        })
+    });
     let own = unit_options(&unit.text)
         .into_iter()
         .filter(|option| option.section == "Service" && option.key == "ExecStopPost");

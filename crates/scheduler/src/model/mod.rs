@@ -9,6 +9,7 @@ pub mod companions;
 pub mod executor;
 pub mod forecast;
 pub mod guard;
+pub mod job_runs;
 pub mod liveness;
 mod mounts;
 pub mod planner;
@@ -21,6 +22,7 @@ pub mod rollback;
 pub mod run_status;
 #[cfg(test)]
 mod tests;
+pub mod timers;
 pub mod trial;
 mod unhealthy;
 mod unit_commands;

@@ -13,6 +13,7 @@ use crate::schedule::inventory::{
     APPLICATIONS, ATTACHMENTS, CONTAINER_FORMAT_2, IMAGES, Inventory, LASTING_CONTAINERS, WITHOUT_RESOLVER,
     normalize_reference,
 };
+use crate::schedule::jobs;
 use crate::schedule::rows::Role;
 
 /// A pinned unit returns to a machine that has lost up to one part in this many of its memory, as with a new kernel.
@@ -68,6 +69,9 @@ impl Board<'_> {
             && Declaration::read(name, &self.table.units[name].signed.text).is_some()
         {
             return Some(Shortage::OldRelease("applications"));
+        }
+        if jobs::is_scheduled(name) && !inventory.abilities.contains(jobs::ABILITY) {
+            return Some(Shortage::OldRelease("scheduled jobs"));
         }
         let lacks_ability = |declared: Declaration| {
             let lasting = declared.get(Declaration::LASTING).map(|_| LASTING_CONTAINERS);

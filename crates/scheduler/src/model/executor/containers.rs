@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use corediscover_catalog::schedule::application::Declaration;
 use corediscover_catalog::schedule::detail::{
-    CHECK_PENDING, RESTART_DUE, STARTING, UNHEALTHY, WAITS_FOR_DATA,
+    CHECK_PENDING, RESTART_DUE, STARTING, UNHEALTHY, WAITS_FOR_DATA, restarted,
 };
 use corediscover_catalog::schedule::messages::Health;
 use corediscover_catalog::schedule::rows::Phase;
@@ -55,6 +55,13 @@ impl Entry {
     pub(super) fn is_restart_due(&self) -> bool {
         self.lasting.is_some_and(|lasting| lasting.restarts_unhealthy)
             && self.reading.status.is_hung(self.reading.time)
+    }
+
+    /// The restarts of the container. Only a ready replica reports them, so a crash loop adds nothing to the log.
+    pub(super) fn restarts(&self) -> Option<String> {
+        let RunStatus { starts, last_exit, .. } = &self.reading.status;
+        let exit = last_exit.filter(|_| self.lasting.is_some() && *starts > 1)?;
+        Some(restarted(starts - 1, &exit.cause.to_string()))
     }
 
     pub(super) fn container_exit_cause(&self) -> Option<String> {

@@ -33,6 +33,7 @@ impl Entry {
     pub(super) fn observe(&mut self, observed: &Observed, inputs: &Inputs<'_>) {
         let now = inputs.now;
         self.is_changing = false;
+        self.observe_job(observed);
         // A unit whose requirement has failed looks like one that has finished, and `Restart=` does not apply to it.
         if !observed.has_job
             && std::mem::take(&mut self.is_starting)
@@ -92,6 +93,9 @@ impl Entry {
         if let Some((error, _)) = &self.start_error {
             return (Health::Failed, error.clone());
         }
+        if let Some(health) = self.job_health(observed) {
+            return health;
+        }
         let is_launched = self.installed.assignment.desired == Phase::Launched;
         if self.installed.started && !self.is_changing {
             let waiting = self.data_obstacle().map(|cause| (Health::Failed, cause));
@@ -130,7 +134,7 @@ impl Entry {
                     Some(check) => pending(check),
                     None if inputs.services.is_none() => pending("the agent does not list its services"),
                     None if services.is_empty() && self.matcher.expects_service => pending(NOT_REGISTERED),
-                    None => ready,
+                    None => (Health::Ready, self.restarts().unwrap_or_default()),
                 }
             }
             _ => pending(STARTING),
@@ -142,6 +146,7 @@ impl Entry {
         let services = inputs.services.unwrap_or_default().iter();
         let services: Vec<_> = services.filter(|service| self.matcher.depends_on(service)).collect();
         let (health, detail) = self.health(&observed, &services, inputs);
+        let version_after_run = self.version_after_run(&observed);
         let phase = match (self.is_changing, self.stage) {
             (true, _) => Phase::Inactive,
             (false, Some(_)) => assignment.desired,
@@ -167,6 +172,9 @@ impl Entry {
             state.active.clone_from(&failure.observed.active);
             state.sub.clone_from(&failure.observed.sub);
             state.services.clear();
+        }
+        if let Some(version) = version_after_run {
+            (state.version, state.phase) = (version, Phase::Launched);
         }
         if let Some(pull) = &self.pull {
             (state.version, state.restarts) = (pull.request.version, pull.request.restarts);

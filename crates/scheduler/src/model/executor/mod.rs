@@ -10,6 +10,9 @@ mod health;
 mod preparation;
 mod pulls;
 mod runs;
+mod scheduled;
+#[cfg(test)]
+mod scheduled_tests;
 mod supplies;
 #[cfg(test)]
 mod tests;
@@ -38,6 +41,7 @@ use self::preparation::Preparation;
 pub use self::pulls::ImageRequest;
 use self::pulls::Pull;
 use self::runs::Runs;
+use self::scheduled::Job;
 use self::supplies::Dependencies;
 pub(crate) use self::supplies::{ATTACHMENTS_FAILED, FETCHING, Shortage};
 use super::writers::Writer;
@@ -142,6 +146,7 @@ struct Entry {
     availability: Option<Availability>,
     dependencies: Dependencies,
     lasting: Option<Lasting>,
+    job: Option<Job>,
     reading: Reading,
     writer: Writer,
     /// A dependency that lacks its attachments or images, or the unit that still writes to this one's data.
@@ -175,6 +180,7 @@ impl Entry {
             availability: installed.started.then_some(Availability::Unknown),
             dependencies: Dependencies::of(name, &options),
             lasting: Lasting::of(name, text),
+            job: Job::of(name, text),
             reading: Reading::default(),
             writer: Writer::of(name, text),
             waits_for: None,
@@ -277,6 +283,7 @@ impl Executor {
             is_busy
                 || entry.is_starting
                 || entry.runs.is_on_probation()
+                || entry.job.as_ref().is_some_and(|job| job.has_failed)
                 || (entry.rules.exclusive && !has_lease)
                 || (current.desired == Phase::Launched && !entry.installed.started)
                 || assignments.is_some_and(|all| all.get(name) != Some(current))
@@ -335,7 +342,7 @@ impl Executor {
                     entry.pull = entry.pull_before(next, observed, pull);
                     entry.pull.is_some()
                 };
-                if must_wait {
+                if must_wait || (!self.shortages.contains_key(name) && entry.finishes_run_before(next, observed, &mut actions)) {
                     return true;
                 }
             }
@@ -381,6 +388,7 @@ impl Executor {
             inputs.assignments.is_some()
                 && entry.installed.assignment.desired == Phase::Launched
                 && !entry.is_changing
+                && entry.job.as_ref().is_none_or(|job| job.update.is_none())
                 && !held_back.contains(*name)
                 && !inputs.refusals.contains_key(*name)
                 && (!entry.rules.exclusive || actions.leased.contains(*name))
@@ -397,7 +405,7 @@ impl Executor {
                 let is_present =
                     entry.availability.replace(Availability::Unknown) == Some(Availability::Present);
                 entry.awaited =
-                    ImageRequest::after_start(&entry.installed.assignment).filter(|_| !is_present);
+                    ImageRequest::after_start(&entry.installed.assignment).filter(|_| !is_present && entry.job.is_none());
                 self.have_run.extend(self.prepares.then(|| name.clone()));
             } else if entry.bound_to.iter().any(|other| actions.start.contains(other))
                 && inputs.systemd.get(name).is_some_and(Observed::is_down)
