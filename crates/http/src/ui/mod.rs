@@ -62,7 +62,7 @@ const FILES: &[File] = files! {
     "text/javascript; charset=utf-8":
         "acl.js" "acl-explain.js" "acl-fields.js" "acl-form.js" "acl-item.js" "acl-list.js" "apps.js"
         "api.js" "certificates.js" "changes.js" "cluster.js" "datacenters.js" "dialog.js" "dns.js" "dom.js" "editor.js"
-        "health.js" "keys.js" "list.js" "machines.js" "main.js" "overview.js" "routes.js" "search.js"
+        "health.js" "jobs.js" "keys.js" "list.js" "machines.js" "main.js" "overview.js" "routes.js" "search.js"
         "servers.js" "services.js" "sessions.js" "units.js" "values.js" "words.js";
 };
 

@@ -1,7 +1,12 @@
 //! Tests the view of applications. The test sends the heartbeats of the agent's machine.
 
+use std::collections::BTreeMap;
+
+use corediscover_catalog::schedule::detail::restarted;
+use corediscover_catalog::schedule::jobs::{self, CurrentRun, JobReport, LastRun};
 use serde_json::{Map, Value, json};
 
+use super::chromium::Page;
 use super::{HOSTILE, MAIN, SHOWN, page_of, started};
 use crate::support::eventually;
 use crate::support::machine::{Machine, TIMEOUT};
@@ -9,24 +14,50 @@ use crate::support::netns::isolate;
 
 const FAILING: &str = "app.shop.web@v1-2.service";
 
-/// Fetches the plan. Once it has both replicas, returns a heartbeat in which only [`FAILING`] is not ready.
-fn heartbeat_of(machine: &Machine) -> Option<String> {
-    let (_, _, plan) = machine.request("PUT", "/v1/agent/scheduler", br#"{"Report": {"MachineID": "1"}}"#)?;
+/// The report of a machine without units.
+fn empty_report() -> Value {
+    json!({ "MachineID": "1", "Inventory": { "Abilities": [jobs::ABILITY] } })
+}
+
+/// Fetches the plan. Once it has all units in `details`, returns a heartbeat in which only [`FAILING`] is not ready.
+fn heartbeat_of(machine: &Machine, details: &BTreeMap<&str, String>) -> Option<String> {
+    let request = json!({ "Report": empty_report() }).to_string();
+    let (_, _, plan) = machine.request("PUT", "/v1/agent/scheduler", request.as_bytes())?;
     let plan: Value = serde_json::from_slice(&plan).ok()?;
     let mut units = Map::new();
     for assignment in plan["Units"].as_array()? {
         let name = assignment["Unit"]["Name"].as_str()?;
-        let (health, detail) =
-            if name == FAILING { ("failed", "it ran out of memory") } else { ("ready", "") };
+        let (health, detail) = (if name == FAILING { "failed" } else { "ready" }, &details[name]);
         let state = json!({
             "Token": assignment["Token"], "Version": assignment["Unit"]["Version"], "Phase": "launched",
             "Health": health, "Detail": detail,
         });
         units.insert(name.to_owned(), state);
     }
-    let is_complete = units.len() == 2;
-    let report = json!({ "MachineID": "1", "Epoch": plan["Epoch"], "Units": units });
+    let is_complete = units.len() == details.len();
+    let mut report = empty_report();
+    (report["Epoch"], report["Units"]) = (plan["Epoch"].clone(), units.into());
     is_complete.then(|| json!({ "Epoch": plan["Epoch"], "Report": report }).to_string())
+}
+
+/// Sends heartbeats with these details until the page shows all `texts`. The units of a silent machine are not ready.
+#[track_caller]
+fn report_until(machine: &Machine, page: &mut Page, details: &BTreeMap<&str, String>, texts: &[&str]) {
+    let heartbeat = eventually(TIMEOUT, "all units are assigned", || heartbeat_of(machine, details));
+    for text in texts {
+        eventually(TIMEOUT, text, || {
+            machine.put("/v1/agent/scheduler", &heartbeat);
+            let shown = page.value(&format!(r"{MAIN}.innerText.replace(/\s+/g, ' ')")).ok()?;
+            shown.as_str()?.contains(text).then_some(())
+        });
+    }
+}
+
+fn submit(machine: &Machine, name: &str, desired: &str) {
+    let unit = json!({ "Name": name, "Text": "[Service]\nExecStart=/bin/true" });
+    assert!(machine.put("/v1/agent/scheduler", &json!({ "Report": empty_report() }).to_string()));
+    let changes = json!([{ "Put": { "Unit": unit, "Desired": desired } }]);
+    assert!(machine.put("/v1/scheduler/changes", &changes.to_string()));
 }
 
 fn revision(number: u64, outcome: &str, reason: &str) -> Value {
@@ -67,31 +98,73 @@ fn shows_the_services_of_an_application_and_why_a_deployment_failed() {
     ]);
 
     // The inactive unit stores a version, so it must not count as a third replica.
-    let units = [
-        ("app.shop.web@v1.service", "inactive"),
-        ("app.shop.web@v1-1.service", "launched"),
-        (FAILING, "launched"),
-    ];
-    let changes = units.map(|(name, desired)| {
-        let unit = json!({ "Name": name, "Text": "[Service]\nExecStart=/bin/true" });
-        json!({ "Put": { "Unit": unit, "Desired": desired } })
-    });
-    assert!(machine.put("/v1/agent/scheduler", r#"{"Report": {"MachineID": "1"}}"#));
-    assert!(machine.put("/v1/scheduler/changes", &json!(changes).to_string()));
-    let heartbeat = eventually(TIMEOUT, "both replicas are assigned", || heartbeat_of(&machine));
-    for text in [
-        "web degraded Image shop/web:1 Replicas 1 of 2 ready",
+    submit(&machine, "app.shop.web@v1.service", "inactive");
+    let details = BTreeMap::from([
+        ("app.shop.web@v1-1.service", String::new()),
+        (FAILING, "it ran out of memory".to_owned()),
+    ]);
+    details.keys().for_each(|name| submit(&machine, name, "launched"));
+    let texts = [
+        "web degraded Image shop/web:1 Replicas 1 of 2 ready Restarts 0 among the ready replicas",
         "failed web@v1-2 on m1 it ran out of memory",
         "ready web@v1-1 on m1",
-    ] {
-        // The heartbeats must continue, because the replicas of a silent machine do not count as ready.
-        eventually(TIMEOUT, text, || {
-            machine.put("/v1/agent/scheduler", &heartbeat);
-            let shown = page.value(&format!(r"{MAIN}.innerText.replace(/\s+/g, ' ')")).ok()?;
-            shown.as_str()?.contains(text).then_some(())
-        });
-    }
+    ];
+    report_until(&machine, &mut page, &details, &texts);
     page.assert_accessible("applications");
     assert_eq!(page.value(&format!("{MAIN}.querySelectorAll('img, script').length")), Ok(json!(0)));
+    assert_eq!(page.troubles, [""; 0]);
+}
+
+#[test]
+fn shows_restarts_and_the_runs_of_jobs() {
+    const JOB: &str = "app.shop.report@cron-1.service";
+    let _network = isolate();
+    let machine = started(&["-dev"]);
+    let mut page = page_of(&machine, "applications");
+    let mut revision = revision(1, "succeeded", "");
+    revision["Services"]["report"] =
+        json!({ "Replicas": 1, "Image": "shop/report", "Schedule": "0 12 * * *" });
+    revision["Services"]["migrate"] = json!({ "Replicas": 1, "Image": "shop/migrate", "IsJob": true });
+    revision["FinishedJobs"] = json!(["migrate"]);
+    let record = json!({ "format": 1, "Revisions": [revision] });
+    assert!(machine.put("/v1/kv/corediscover/apps/shop", &record.to_string()));
+
+    let noon = |day: u8| format!("2024-01-0{day}T12:00:00Z").parse().unwrap();
+    let mut report = JobReport { next: Some(noon(2)), ..JobReport::default() };
+    let mut details = BTreeMap::from([
+        ("app.shop.web@v1-1.service", restarted(1, "exit status 1")),
+        ("app.shop.web@v1-3.service", restarted(3, "out of memory")),
+        (JOB, report.to_string()),
+    ]);
+    details.keys().for_each(|name| submit(&machine, name, "launched"));
+    let texts = [
+        "web healthy Image shop/web:1 Replicas 2 of 2 ready Restarts 4",
+        "ready web@v1-3 on m1 it has restarted 3 times (last exit: out of memory)",
+        "migrate job Image shop/migrate Last success Revision 1",
+        "report scheduled Image shop/report Schedule 0 12 * * * in UTC Last run none on this machine Next run",
+        "timer set report@cron-1 on m1",
+    ];
+    report_until(&machine, &mut page, &details, &texts);
+
+    let mut shows = |report: &JobReport, texts: &[&str]| {
+        details.insert(JOB, report.to_string());
+        report_until(&machine, &mut page, &details, texts);
+    };
+    report.current = Some(CurrentRun { started: noon(1), ..CurrentRun::default() });
+    shows(&report, &["report running", "Running since"]);
+    report.current = Some(CurrentRun { started: noon(1), is_overdue: true, is_outdated: false });
+    shows(&report, &["report overdue"]);
+    report.current = None;
+    for (failure, texts) in [
+        (None, ["report scheduled", "Result succeeded"]),
+        (Some(SHOWN), ["report last run failed", SHOWN]),
+        (Some("exit status 3"), ["report last run failed", "Result failed: exit status 3"]),
+    ] {
+        report.last = Some(LastRun { started: noon(1), failure: failure.map(str::to_owned) });
+        shows(&report, &texts);
+    }
+    let times = format!("[...{MAIN}.querySelectorAll('time')].map(time => time.dateTime)");
+    assert_eq!(page.value(&times), Ok(json!(["2024-01-01T12:00:00.000Z", "2024-01-02T12:00:00.000Z"])));
+    page.assert_accessible("jobs");
     assert_eq!(page.troubles, [""; 0]);
 }

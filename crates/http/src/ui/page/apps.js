@@ -1,18 +1,21 @@
-// The applications view: the services that `corediscover deploy` runs, their health, and the recent deployments.
+// The applications view: the services that `corediscover deploy` runs, their health, restarts and jobs, and the recent deployments.
 
 import { connection, follow } from './api.js';
 import { draw, h } from './dom.js';
 import { byState } from './health.js';
+import { SCHEDULED, factsOfRuns, runsIn, stateOfRuns } from './jobs.js';
 import { shortened } from './list.js';
 import { cause, rowsOf } from './units.js';
 import { bytesOf } from './values.js';
-import { clock, command, day, facts, hidden, link, name, share, state } from './words.js';
+import { clock, command, day, facts, hidden, link, name, number, share, state } from './words.js';
 
 // The prefix and the format are defined in the `record.rs` of the `apps` crate, and the unit names in `application.rs`.
 const PREFIX = 'corediscover/apps/';
 const FORMAT = 1;
 const UNIT = /^app\.([^.@]*)\.([^@]*)@(.*)\.service$/;
 const REPLICA = /^(?!job-|run-)(?:(.*)-)?\d+$/;
+// This string is defined in `detail.rs`.
+const RESTARTED = /^it has restarted (\d+) times? /;
 const ANY_MACHINE = 'ANY-MACHINE';
 const REPLICAS_SHOWN = 5;
 const OUTCOMES = new Map([
@@ -32,6 +35,7 @@ const serviceIn = service => ({
   image: textIn(service?.Image),
   replicas: numberIn(service?.Replicas),
   isJob: service?.IsJob === true,
+  schedule: textIn(service?.Schedule),
   endpoints: listIn(service?.Endpoints).map(textIn).filter(Boolean),
 });
 
@@ -41,6 +45,7 @@ const revisionIn = revision => ({
   action: textIn(revision?.Action),
   outcome: textIn(revision?.Outcome) || 'unfinished',
   reason: textIn(revision?.Reason),
+  finishedJobs: listIn(revision?.FinishedJobs),
   services: new Map(Object.entries(revision?.Services ?? {}).map(([id, service]) => [id, serviceIn(service)])),
 });
 
@@ -67,8 +72,13 @@ function copiesOf(overview) {
     const unplaced = { id, state: ['critical', 'not placed'], detail: excluded && `no machine can run it: ${excluded}` };
     return (current.length > 0 ? current : [unplaced]).map(row => {
       const isReady = unit.Copies[row.node]?.State.Health === 'ready' && overview.Machines[row.node].Presence === 'online';
-      const shown = isJob && isReady ? ['passing', 'finished'] : row.state ?? ['warning', 'unknown'];
-      return { ...row, state: shown, detail: textIn(row.detail), app, service, instance, version: replica?.[1], isJob, isReady };
+      const [detail, isScheduled] = [textIn(row.detail), instance === SCHEDULED];
+      const word = isReady && ((isJob && 'finished') || (isScheduled && 'timer set'));
+      const shown = word ? ['passing', word] : row.state ?? ['warning', 'unknown'];
+      // Only a ready copy reports its runs or its restarts. Any other one reports its problem.
+      const runs = isScheduled && isReady ? runsIn(detail) : undefined;
+      const restarts = isReady ? Number(RESTARTED.exec(detail)?.[1] ?? 0) : undefined;
+      return { ...row, state: shown, detail, app, service, instance, version: replica?.[1], isJob, isScheduled, isReady, runs, restarts };
     });
   });
 }
@@ -77,6 +87,7 @@ function copiesOf(overview) {
 function healthOf(service, copies) {
   if (service?.isJob || copies?.some(copy => copy.isJob)) return ['quiet', 'job'];
   if (!copies) return ['quiet', 'unknown'];
+  if (copies.length === 1 && copies[0].runs) return stateOfRuns(copies[0].runs);
   if (copies.length === 0) return service.replicas === 0 ? ['quiet', 'no replicas'] : ['warning', 'not running'];
   const ready = copies.filter(copy => copy.isReady).length;
   if (ready === 0) return ['critical', 'down'];
@@ -86,7 +97,25 @@ function healthOf(service, copies) {
 const joined = texts => texts.length > 0 && texts.map((text, at) => [at > 0 && ', ', name(text)]);
 
 const copyItem = copy => h('li', null, state(...copy.state), ' ', link('unit', copy.id, `${copy.service}@${copy.instance}`),
-  copy.node && [' on ', link('machine', copy.node)], copy.state[0] !== 'passing' && copy.detail && cause(copy.detail));
+  copy.node && [' on ', link('machine', copy.node)], (copy.state[0] !== 'passing' || copy.restarts > 0) && copy.detail && cause(copy.detail));
+
+/** The restarts of the ready replicas since their machines booted. */
+function restartsOf(replicas) {
+  const counts = replicas.map(copy => copy.restarts).filter(count => count !== undefined);
+  const total = number(counts.reduce((sum, count) => sum + count, 0));
+  return counts.length > 0 && (counts.length < replicas.length ? `${total} among the ready replicas` : total);
+}
+
+/** The name-value pairs of a scheduled job, or of one that runs in each deployment. */
+function factsOfJob(id, service, revisions, copies = []) {
+  const runs = copies.find(copy => copy.runs)?.runs;
+  const finished = service?.isJob && revisions.find(revision => revision.finishedJobs.includes(id));
+  return [
+    ['Schedule', service?.schedule && [name(service.schedule), ' in UTC']],
+    ...(runs ? factsOfRuns(runs) : []),
+    ['Last success', finished && `Revision ${finished.number}`],
+  ];
+}
 
 function deployment({ number, time, action, outcome, reason }) {
   const date = new Date(time * 1000);
@@ -115,14 +144,15 @@ export function applications(main) {
     // During an update or after a failed one, replicas may run another image than the last successful deployment.
     const images = (copies?.length > 0 ? copies : [{}])
       .map(copy => (versions.find(({ version }) => version === copy.version) ?? service)?.image);
-    const replicas = copies?.filter(copy => !copy.isJob) ?? [];
+    const replicas = copies?.filter(copy => !copy.isJob && !copy.isScheduled) ?? [];
     const tally = replicas.length > 0 ? `${share(replicas.filter(copy => copy.isReady).length, replicas.length)} ready`
-      : service && !service.isJob && `${service.replicas} configured`;
+      : service && !service.isJob && !service.schedule && `${service.replicas} configured`;
     return h('li', { 'data-key': id, class: 'card' },
       h('h3', null, name(id), ' ', state(...healthOf(service, copies))),
-      facts([['Image', joined([...new Set(images.filter(Boolean))])], ['Replicas', tally], ['Routes', joined(service?.endpoints ?? [])]]),
+      facts([['Image', joined([...new Set(images.filter(Boolean))])], ['Replicas', tally], ['Restarts', restartsOf(replicas)],
+        ...factsOfJob(id, service, revisions, copies), ['Routes', joined(service?.endpoints ?? [])]]),
       copies?.length > 0 && h('div', null,
-        shorteners.get(key)('checks', copies.toSorted((a, b) => byState(a.state[0], b.state[0])), copyItem)));
+        shorteners.get(key)('checks', copies.toSorted((a, b) => byState(a.state[0], b.state[0]) || (b.restarts ?? 0) - (a.restarts ?? 0)), copyItem)));
   }
 
   function section(app) {
