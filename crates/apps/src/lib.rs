@@ -21,6 +21,7 @@
 //! |---|---|
 //! | a version of a service | the inactive unit `app.APP.SERVICE@VERSION.service`, which keeps its attachments for a rollback |
 //! | a replica | a copy of that unit, named `…@VERSION-NUMBER.service`, or `…@NUMBER.service` if it is updated in place |
+//! | a scheduled job | the replica `…@cron-1.service`, whose timer the executor adds; its last result is on its machine |
 //! | a stopped replica | its unit, which is loaded instead of launched |
 //! | the machine of a volume | the pin of the inactive unit `app-data.APP@DIGEST.service`, which outlives the services; the pin even outlives `app rm --volumes` |
 //! | the identity and generation of a volume | the scheduler's guard on that machine |

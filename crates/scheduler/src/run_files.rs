@@ -100,7 +100,11 @@ pub fn remove_container_record(unit: &str) -> anyhow::Result<()> {
 
 /// The units that have a [`ContainerRecord`] or [`JobRuns`].
 pub fn units_with_containers() -> BTreeSet<String> {
-    let entries = [records_directory(), job_runs_directory()].into_iter().flat_map(std::fs::read_dir).flatten().flatten();
+    let entries = [records_directory(), job_runs_directory()]
+        .into_iter()
+        .flat_map(std::fs::read_dir)
+        .flatten()
+        .flatten();
     let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
     names.filter(|name| name.ends_with(".service")).collect()
 }

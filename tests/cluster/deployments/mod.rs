@@ -16,6 +16,7 @@ mod operating;
 mod outcomes;
 mod postgres;
 mod project;
+mod schedules;
 mod signatures;
 mod stacks;
 mod traffic;

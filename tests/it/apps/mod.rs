@@ -1,6 +1,7 @@
 //! `corediscover deploy` without a cluster. The deployments themselves are in `tests/cluster`.
 #![allow(clippy::disallowed_methods, reason = "test files do not need crash-safe writes")]
 
+mod calendar;
 mod system;
 
 use std::fs;

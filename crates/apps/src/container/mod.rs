@@ -1,6 +1,6 @@
 //! Creates, runs and removes the container of a unit, on its machine.
 //!
-//! A container lasts as long as its version. The unit's main process ([`run`]) starts it after each crash and reboot,
+//! A container lasts as long as its version, unless it belongs to a scheduled job. The unit's main process ([`run`]) starts it after each crash and reboot,
 //! and the executor removes it when the unit has left the machine. The units of release 0.4 instead call [`create`] and
 //! [`remove`] for each run, and so does `app run`.
 

@@ -53,7 +53,7 @@ async fn inspect(unit: &str) -> anyhow::Result<ContainerReport> {
     };
     Ok(ContainerReport {
         uptime_seconds: run.map(|run| (now() - run.started).try_into().unwrap_or_default()),
-        restarts: starts.checked_sub(1),
+        restarts: starts.checked_sub(1).filter(|_| !name.is_scheduled()),
         last_exit: last_exit.map(|exit| exit.cause.to_string()),
         check_output,
         changed_files: sent_files::changed_targets(&name),

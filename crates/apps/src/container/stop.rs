@@ -20,7 +20,14 @@ const KILL_TIME: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Stops a container that has outlived the unit's main process. The executor takes a stopped unit for a stopped writer.
+/// It also records the result of a scheduled job's run, because systemd calls it however the main process has ended.
 pub async fn stop(unit: &str) -> anyhow::Result<()> {
+    let stopped = stop_leftover(unit).await;
+    let exit = run_files::read_status(unit).and_then(|status| status.last_exit);
+    stopped.and(run_files::update_job_runs(unit, |runs| runs.end(exit.map(|exit| exit.cause))))
+}
+
+async fn stop_leftover(unit: &str) -> anyhow::Result<()> {
     let container = parse(unit)?.container();
     let Some(Run { process, .. }) = run_files::read_status(unit).and_then(|status| status.run) else {
         return Ok(());

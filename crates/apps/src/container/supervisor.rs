@@ -10,6 +10,7 @@ use bollard::Docker;
 use bollard::models::ContainerInspectResponse;
 use corediscover_catalog::schedule::STOP_TIMEOUT;
 use corediscover_catalog::schedule::application::UnitName;
+use corediscover_catalog::schedule::jobs::is_scheduled;
 use corediscover_host::console::{Console, EXIT_SUCCESS};
 use corediscover_host::hint::causes;
 use corediscover_host::process::start_ticks;
@@ -57,6 +58,9 @@ struct Supervisor<'a> {
 /// Runs the container of a unit, and returns the exit status for systemd.
 pub async fn run(unit: &str, console: &mut dyn Console) -> anyhow::Result<u8> {
     let stop = stop_request(|| ())?;
+    if is_scheduled(unit) {
+        begin_scheduled_run(unit, console)?;
+    }
     let mut supervisor = Supervisor::new(unit, console)?;
     run_files::update_status(unit, |status| status.prepare(supervisor.requested_restarts))?;
     if supervisor.record.finished_at_restarts == Some(supervisor.requested_restarts) {
@@ -68,7 +72,7 @@ pub async fn run(unit: &str, console: &mut dyn Console) -> anyhow::Result<u8> {
         return Ok(EXIT_STOPPED);
     };
     // A database exits with status 0 after `kill PID`, and Docker does not report that signal.
-    let is_server = !supervisor.description.is_job
+    let is_server = !supervisor.description.runs_to_completion()
         && run_files::read_status(unit).is_some_and(|status| status.is_server(now()));
     let is_finished = cause == ExitCause::Status(0) && supervisor.description.may_finish && !is_server;
     run_files::update_status(unit, |status| {
@@ -99,6 +103,14 @@ pub async fn run(unit: &str, console: &mut dyn Console) -> anyhow::Result<u8> {
     })
 }
 
+/// The unit's `ExecStopPost=` ends the record, with the container's last exit. A full disk does not prevent the run.
+fn begin_scheduled_run(unit: &str, console: &mut dyn Console) -> anyhow::Result<()> {
+    if let Err(error) = run_files::update_job_runs(unit, |runs| runs.begin(now())) {
+        console.note(&format!("warning: cannot record this run: {}", causes(&error)));
+    }
+    run_files::update_status(unit, |status| status.last_exit = None)
+}
+
 /// A run that is on record stays there, so that the unit's `ExecStopPost=` stops the container if it has started.
 fn report_failed_start(unit: &str) -> anyhow::Result<()> {
     run_files::update_status(unit, |status| {
@@ -113,6 +125,10 @@ impl<'a> Supervisor<'a> {
         let (name, assignment) = (parse(unit)?, installed_assignment(unit)?);
         let text = &assignment.unit.text;
         let (description, version) = (Description::parse(text), version_of(text));
+        anyhow::ensure!(
+            description.schedule.is_none() || name.is_scheduled(),
+            "an earlier release has started the scheduled job {unit} as a service; run `corediscover deploy` with this release"
+        );
         let stored = run_files::read_container_record(unit)?.filter(|record| record.version == version);
         let is_new = stored.is_none();
         let record = stored.unwrap_or(ContainerRecord {
@@ -226,7 +242,8 @@ impl<'a> Supervisor<'a> {
         Ok(format!("{} {}", self.record.version, id.unwrap_or_default()))
     }
 
-    /// Returns the stopped container of this version, and removes any other one with its name.
+    /// Returns the stopped container of this version, and removes any other one with its name. Each run of a scheduled
+    /// job gets a new container, so that the lock files of an interrupted run cannot stop the later ones.
     async fn existing_container(
         &self,
         docker: &Docker,
@@ -242,6 +259,7 @@ impl<'a> Supervisor<'a> {
         let state = container.state.clone().unwrap_or_default();
         if labels.and_then(|labels| labels.get(LABEL)).is_none_or(|own| own != label)
             || state.dead == Some(true)
+            || self.name.is_scheduled()
         {
             return remove_container(docker, &name).await.map(|()| None);
         }

@@ -152,10 +152,14 @@ pub fn of_units(old: &Description, new: &Description) -> Vec<String> {
         let rules = &version.rules;
         (rules.pinned, rules.global, rules.exclusive, rules.metadata.clone(), version.colocations.clone())
     };
+    let schedule = |version: &Description| {
+        version.schedule.as_ref().map_or_else(|| "none".to_owned(), |cron| format!("\"{cron}\""))
+    };
     let lists = [
         compare_sets("routes and ports", [old, new], routes),
         compare_sets("networks", [old, new], |version| version.networks.keys().cloned().collect()),
         compare_sets("names", [old, new], |version| version.names.values().flatten().cloned().collect()),
+        (old.schedule != new.schedule).then(|| format!("schedule {} -> {}", schedule(old), schedule(new))),
         (placement(old) != placement(new)).then(|| "placement".to_owned()),
     ];
     image.into_iter().chain(lists.into_iter().flatten()).collect()

@@ -6,7 +6,7 @@ use super::Problem;
 use super::compose::{Project, is_unset};
 
 const EXTENSIONS: &str =
-    "x-routes x-backup x-proxy-protocol x-drain x-job x-pinned x-restart-unhealthy x-shared";
+    "x-routes x-backup x-proxy-protocol x-drain x-job x-pinned x-restart-unhealthy x-schedule x-shared";
 const TOGETHER: &str = "x-together";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -10,6 +10,7 @@ pub mod data;
 pub mod exposure;
 pub mod hints;
 pub mod image;
+pub mod job_summary;
 pub mod keys;
 pub mod local;
 pub mod machine_call;

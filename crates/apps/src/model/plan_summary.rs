@@ -105,6 +105,8 @@ pub struct PlanRow {
     /// The machines of a pinned service.
     pub pinned_to: BTreeSet<String>,
     pub endpoints: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<String>,
     #[serde(skip)]
@@ -126,6 +128,7 @@ impl PlanRow {
                 image: state.image,
                 pinned_to: part.replicas.iter().filter_map(|wanted| wanted.node.clone()).collect(),
                 endpoints: state.endpoints,
+                schedule: state.schedule,
                 changes: changes.get(name).cloned().unwrap_or_default(),
                 is_pinned: service.is_some_and(|service| service.description.rules.pinned),
                 is_global: service.is_some_and(|service| service.description.rules.global),
@@ -138,6 +141,8 @@ impl PlanRow {
         let cells = rows.iter().map(|row| {
             let replicas = if row.is_global && row.replicas > 0 {
                 "global".to_owned()
+            } else if row.schedule.is_some() && row.replicas > 0 {
+                "scheduled".to_owned()
             } else {
                 row.replicas.to_string()
             };

@@ -104,6 +104,9 @@ pub struct ServiceState {
     /// The remaining fields are for displays, whose tokens may not read units.
     pub image: String,
     pub is_job: bool,
+    /// The cron expression of a scheduled job.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<String>,
     pub endpoints: Vec<String>,
 }
 

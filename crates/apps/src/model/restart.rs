@@ -21,11 +21,12 @@ pub struct Restart {
     pub stand_in: Option<Wanted>,
 }
 
-/// Plans these services, or all if there are none.
+/// Plans these services, or all if there are none. A scheduled job must be named, because a restart ends its run.
 pub fn plan(application: &str, services: &[String], snapshot: &Snapshot) -> BTreeMap<String, Restart> {
     let mut restarts: BTreeMap<String, Restart> = BTreeMap::new();
     for (name, _) in snapshot.replicas(application) {
-        if !services.is_empty() && services.iter().all(|service| service != name.service) {
+        let is_named = services.iter().any(|service| service == name.service);
+        if !is_named && (!services.is_empty() || name.is_scheduled()) {
             continue;
         }
         let restart = restarts.entry(name.service.to_owned()).or_default();

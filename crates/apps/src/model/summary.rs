@@ -6,11 +6,13 @@ use corediscover_base::table::lay_out;
 use corediscover_base::table::visible;
 use corediscover_catalog::schedule::application::{JOB_PREFIX, UnitName, accept_data_command};
 use corediscover_catalog::schedule::detail::{self, UNHEALTHY, WAITS_FOR_DATA};
+use corediscover_catalog::schedule::jobs::{JobReport, is_scheduled};
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_scheduler::fleetctl::scheduled::is_online;
 use corediscover_scheduler::model::progress::{Progress, progress};
 use serde::Serialize;
 
+use super::job_summary::{JobState, JobSummary};
 use super::machine_request::ContainerReport;
 use super::record::{Record, Revision};
 use super::restart::STAND_IN;
@@ -26,6 +28,7 @@ pub fn table<const N: usize>(header: [&str; N], rows: impl Iterator<Item = [Stri
 /// A unit as the operator knows it, such as `web-2`.
 pub fn label(unit: &str) -> String {
     match UnitName::parse(unit).map(|name| (name.service, name.replica())) {
+        Some((service, _)) if is_scheduled(unit) => service.to_owned(),
         Some((service, Some((_, STAND_IN)))) => format!("{service}-stand-in"),
         Some((service, Some((_, number)))) => format!("{service}-{number}"),
         Some((service, None)) => service.to_owned(),
@@ -52,11 +55,14 @@ pub struct ReplicaRow {
     /// Whether an unfinished update has yet to replace it.
     pub outdated: bool,
     pub machine: Option<String>,
-    /// `healthy`, `finished`, `waiting`, `failed` or `stopped`.
+    /// `healthy`, `finished`, `waiting`, `failed` or `stopped`. A scheduled job is `scheduled` or `running` instead
+    /// of `healthy`, whatever the result of its last run.
     pub state: &'static str,
     pub reason: String,
     pub image: String,
     pub endpoints: Vec<String>,
+    #[serde(flatten)]
+    pub job: Option<JobSummary>,
     /// Only `app ps` requests these facts from the machines.
     #[serde(flatten)]
     pub container: Option<ContainerReport>,
@@ -64,15 +70,18 @@ pub struct ReplicaRow {
 
 impl ReplicaRow {
     pub fn is_well(&self) -> bool {
-        ["healthy", "finished"].contains(&self.state)
+        ["healthy", "finished", "scheduled", "running"].contains(&self.state)
     }
 
     /// The problem of a replica that is not well, and the next command.
     pub fn trouble(&self, application: &str) -> Option<String> {
-        if self.is_well() || self.state == "stopped" {
+        let Self { service, unit, reason, .. } = self;
+        if self.state == "stopped" {
             return None;
         }
-        let Self { service, unit, reason, .. } = self;
+        if self.is_well() {
+            return self.job.as_ref()?.trouble(application, service, unit, self.machine.as_ref()?);
+        }
         let logs = format!("`corediscover app -p {application} logs --tail 50 {service}` shows its output");
         let is_running = self.container.as_ref().is_some_and(|container| container.uptime_seconds.is_some());
         let advice = match &self.machine {
@@ -106,16 +115,22 @@ impl ReplicaRow {
             };
             let nodes: Vec<Option<&String>> = view.current().map(|(node, _)| Some(node)).collect();
             for node in if nodes.is_empty() { vec![None] } else { nodes } {
-                let (state, reason) = state(&snapshot.overview, &unit, node.map(String::as_str));
+                let (mut state, mut reason) = state(&snapshot.overview, &unit, node.map(String::as_str));
+                let report = || node.map(|node| JobReport::of(&view.copies[node].state)).unwrap_or_default();
+                let job = description.schedule.as_ref().map(|cron| JobSummary::new(cron, report()));
+                if let Some(job) = job.as_ref().filter(|_| state == "healthy") {
+                    JobState { state, reason } = job.state();
+                }
                 rows.push(Self {
                     service: name.service.to_owned(),
-                    replica: name.replica().map(|(_, number)| number),
+                    replica: name.replica().filter(|_| job.is_none()).map(|(_, number)| number),
                     unit: unit.clone(),
                     outdated: is_outdated(&snapshot.overview, &unit),
                     machine: node.cloned(),
                     state: if is_job && state == "healthy" { "finished" } else { state },
                     reason,
                     image: description.image.source.clone(),
+                    job,
                     container: None,
                     endpoints: description.exposures.iter().map(ToString::to_string).collect(),
                 });
@@ -125,13 +140,41 @@ impl ReplicaRow {
         rows
     }
 
+    fn state_cell(&self) -> String {
+        if self.reason.is_empty() {
+            self.state.to_owned()
+        } else {
+            format!("{}: {}", self.state, self.reason)
+        }
+    }
+
+    /// The table of the replicas, and that of the scheduled jobs.
     pub fn table(rows: &[Self]) -> String {
-        let cells = rows.iter().map(|row| {
-            let state = if row.reason.is_empty() {
-                row.state.to_owned()
-            } else {
-                format!("{}: {}", row.state, row.reason)
-            };
+        match rows.iter().filter(|row| row.job.is_some()).count() {
+            0 => Self::replica_table(rows),
+            jobs if jobs == rows.len() => Self::job_table(rows),
+            _ => format!("{}\n{}", Self::replica_table(rows), Self::job_table(rows)),
+        }
+    }
+
+    fn job_table(rows: &[Self]) -> String {
+        let cells = rows.iter().filter_map(|row| {
+            let job = row.job.as_ref()?;
+            Some([
+                row.service.clone(),
+                job.schedule.clone(),
+                row.machine.clone().unwrap_or_default(),
+                job.last_run_cell(),
+                job.result_cell(),
+                job.next_run_cell(),
+                row.state_cell(),
+            ])
+        });
+        table(["JOB", "SCHEDULE", "MACHINE", "LAST RUN", "RESULT", "NEXT RUN", "STATE"], cells)
+    }
+
+    fn replica_table(rows: &[Self]) -> String {
+        let cells = rows.iter().filter(|row| row.job.is_none()).map(|row| {
             let container = row.container.clone().unwrap_or_default();
             [
                 label(&row.unit) + if row.outdated { " (old)" } else { "" },
@@ -141,7 +184,7 @@ impl ReplicaRow {
                 container.uptime_seconds.map(uptime).unwrap_or_default(),
                 container.restarts.map(|count| count.to_string()).unwrap_or_default(),
                 container.last_exit.unwrap_or_default(),
-                state,
+                row.state_cell(),
             ]
         });
         table(["REPLICA", "IMAGE", "MACHINE", "PUBLIC", "UP", "RESTARTS", "LAST EXIT", "STATE"], cells)

@@ -37,6 +37,7 @@ impl Service {
             version: version_of(&text),
             image: description.image.source.clone(),
             is_job: description.is_job,
+            schedule: description.schedule.as_ref().map(ToString::to_string),
             endpoints: description.exposures.iter().map(ToString::to_string).collect(),
             ..state.clone()
         };

@@ -170,6 +170,13 @@ impl Controller<'_> {
         if let Some(idle) = services.iter().find(|service| !restarts.contains_key(*service)) {
             return Err(without_replicas(self.application, idle, &snapshot));
         }
+        let jobs = snapshot.replicas(self.application).filter(|(name, _)| name.is_scheduled());
+        for (name, _) in jobs.filter(|_| services.is_empty()) {
+            reporter.console.note(&format!(
+                "note: the scheduled job {} is restarted only if you name it, because that ends its run",
+                name.service
+            ));
+        }
         let signed = sign_stand_ins(remote, &snapshot, &mut restarts, reporter.console);
         let (mut rollout, interruption, begin) = (
             Rollout::restart(&restarts, self.timeout),
@@ -232,6 +239,8 @@ fn set_replicas(target: &mut Target, name: &str, count: u32) -> anyhow::Result<(
     let run_job = format!("`corediscover app run {name}` runs it");
     let (reason, advice) = if description.is_job {
         ("it is a job", run_job.as_str())
+    } else if count > 1 && description.schedule.is_some() {
+        ("a scheduled job runs once, on one machine", "use 0 or 1")
     } else if count > 1 && description.rules.global {
         ("it is global", "remove `deploy.mode` from the Compose file")
     } else if count > 1 && (is_followed || description.follows.is_some()) {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use corediscover_catalog::schedule::application::{JOB_PREFIX, UnitName};
+use corediscover_catalog::schedule::jobs::{JobReport, is_scheduled};
 use corediscover_catalog::schedule::overview::{Overview, UnitView};
 use corediscover_host::hint::fault;
 
@@ -12,6 +13,7 @@ use super::remote::Remote;
 use super::stored_record::{RETRY_TIME, StoredRecord};
 use super::submission::{self, Signed};
 use super::{Reporter, diagnosis};
+use crate::model::job_summary::minute;
 use crate::model::rollout::{Failure, Order, Rollout, Tick, Waiting};
 use crate::model::stopping::is_stopped;
 use crate::model::summary::{is_outdated, label};
@@ -136,6 +138,16 @@ impl Driver<'_, '_> {
         for unit in &tick.ready {
             if shown.awaited.remove(unit).is_some() || is_job(unit) {
                 let mut copies = overview.units.get(unit).into_iter().flat_map(UnitView::current);
+                if is_scheduled(unit) {
+                    let report =
+                        copies.next().map(|(_, copy)| JobReport::of(&copy.state)).unwrap_or_default();
+                    let next = report.next.map_or_else(
+                        || "its current run finishes with the old version".to_owned(),
+                        |time| format!("its next run is at {}", minute(time)),
+                    );
+                    self.reporter.line(&format!("{} is scheduled{}; {next}", label(unit), place(unit)));
+                    continue;
+                }
                 let state = if is_job(unit) || copies.any(|(_, copy)| copy.state.has_completed()) {
                     "has finished"
                 } else {
@@ -158,6 +170,9 @@ impl Driver<'_, '_> {
                 Order::Launch { unit, .. } if is_job(unit) => format!("running {}", label(unit)),
                 Order::Launch { unit, .. } if overview.units.contains_key(unit) => {
                     format!("replacing {}{}", label(unit), place(unit))
+                }
+                Order::Launch { unit, .. } | Order::Resume(unit) if is_scheduled(unit) => {
+                    format!("scheduling {}", label(unit))
                 }
                 Order::Launch { unit, .. } => format!("starting {}", label(unit)),
                 Order::Advance { unit, node } => format!("replacing {} on {node}", label(unit)),

@@ -49,7 +49,7 @@ pub fn exec(
     let copies = replicas.flat_map(|name| {
         overview.units[&name.unit()].current().map(move |(node, copy)| (name, node, &copy.state))
     });
-    let running = copies.filter(|(_, node, state)| state.active == "active" && is_online(overview, node));
+    let running = copies.filter(|(_, node, state)| state.is_running() && is_online(overview, node));
     let (name, node, _) = running
         .min_by_key(|(name, node, _)| progress(overview, &name.unit(), Some(node), true))
         .ok_or_else(|| {

@@ -91,7 +91,7 @@ impl Forwarding<'_> {
             |(name, number)| {
                 let copies = overview.units[&name.unit()].current();
                 let running =
-                    copies.filter(|(node, copy)| copy.state.active == "active" && is_online(overview, node));
+                    copies.filter(|(node, copy)| copy.state.is_running() && is_online(overview, node));
                 running.map(move |(node, _)| (name, number, node))
             },
         );

@@ -62,7 +62,11 @@ fn scheduled_job_has_an_alarm_only_after_a_failed_run_or_during_an_overdue_one()
         (Phase::Launched, "its next run is at 2024-01-01T03:00:00Z", String::new()),
         (Phase::Launched, "its last run at 2024-01-01T03:00:00Z succeeded", String::new()),
         (Phase::Launched, "it has been running since 2024-01-01T03:00:00Z", String::new()),
-        (Phase::Launched, "its last run at 2024-01-01T03:00:00Z failed: interrupted", format!("{job} has failed")),
+        (
+            Phase::Launched,
+            "its last run at 2024-01-01T03:00:00Z failed: interrupted",
+            format!("{job} has failed"),
+        ),
         (Phase::Loaded, "its last run at 2024-01-01T03:00:00Z failed: interrupted", String::new()),
         (
             Phase::Launched,

@@ -42,7 +42,7 @@ pub const PROGRAM: &str = "/usr/bin/env PATH=/opt/bin:/usr/local/bin:/usr/bin:/b
 pub struct UnitName<'a> {
     pub application: &'a str,
     pub service: &'a str,
-    /// `NUMBER` or `VERSION-NUMBER` for a replica, and `VERSION` for a stored version, which never runs.
+    /// `NUMBER` or `VERSION-NUMBER` for a replica, `cron-1` for a scheduled job, and `VERSION` for a stored version, which never runs.
     pub instance: &'a str,
 }
 
@@ -186,14 +186,21 @@ impl Overview {
         launched.filter_map(|(name, unit)| Some((UnitName::parse(name)?, unit)))
     }
 
-    /// Counts the replicas, by application and service.
+    /// Counts the replicas, by application and service. A scheduled job is listed, but has none.
     pub fn applications(&self) -> BTreeMap<&str, BTreeMap<&str, Tally>> {
         let mut found: BTreeMap<&str, BTreeMap<&str, Tally>> = BTreeMap::new();
         for (name, unit) in self.application_units().filter(|(name, _)| name.replica().is_some()) {
             let is_online =
                 |node| self.machines.get(node).is_some_and(|machine| machine.presence == Presence::Online);
             let tally = found.entry(name.application).or_default().entry(name.service).or_default();
+            if name.is_scheduled() {
+                continue;
+            }
             tally.total += unit.current().count().max(1);
+            if unit.respreads_from().is_some_and(is_online) {
+                tally.ready += 1;
+                continue;
+            }
             tally.ready += unit
                 .current()
                 .filter(|(node, copy)| copy.state.health == Health::Ready && is_online(*node))

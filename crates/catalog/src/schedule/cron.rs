@@ -65,7 +65,8 @@ impl Field {
     fn parse(&self, text: &str) -> Result<BTreeSet<i8>, CronError> {
         let mut values = BTreeSet::new();
         for item in text.split(',') {
-            let (range, step) = item.split_once('/').map_or((item, None), |(range, step)| (range, Some(step)));
+            let (range, step) =
+                item.split_once('/').map_or((item, None), |(range, step)| (range, Some(step)));
             let (from, to) = match range.split_once('-') {
                 _ if range == "*" => (self.first, self.last),
                 Some((from, to)) => self.range(self.value(from)?, self.value(to)?, range)?,
@@ -85,7 +86,9 @@ impl Field {
             let names = words.first().map(|word| format!(" or a name such as {word}")).unwrap_or_default();
             error(
                 format!("{text:?} is not a valid {name}"),
-                format!("write a number from {first} to {last}{names}; `*`, lists, ranges and steps work too"),
+                format!(
+                    "write a number from {first} to {last}{names}; `*`, lists, ranges and steps work too"
+                ),
             )
         })
     }
@@ -109,7 +112,9 @@ impl Field {
         number(text).filter(|step| (1..=count).contains(step)).ok_or_else(|| {
             error(
                 format!("{text:?} is not a valid step for the {name}"),
-                format!("write a number from 1 to {count}, because a step does not carry over to the next field"),
+                format!(
+                    "write a number from 1 to {count}, because a step does not carry over to the next field"
+                ),
             )
         })
     }

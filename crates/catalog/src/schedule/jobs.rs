@@ -127,7 +127,8 @@ mod tests {
         let read = |detail: &str| {
             JobReport::of(&UnitState { health: Health::Ready, detail: detail.into(), ..UnitState::default() })
         };
-        let lines: Vec<&str> = include_str!("../../../../tests/fixtures/jobs-1/details.txt").lines().collect();
+        let lines: Vec<&str> =
+            include_str!("../../../../tests/fixtures/jobs-1/details.txt").lines().collect();
         for line in &lines {
             assert_eq!(read(line).to_string(), *line);
         }

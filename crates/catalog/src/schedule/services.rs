@@ -116,7 +116,8 @@ impl ServiceMatcher {
             words.iter().any(|word| word.starts_with("--publish") || ["-p", "-P"].contains(&word.as_str()));
         let is_identified =
             !matcher.containers.is_empty() || !matcher.ids.is_empty() || !matcher.names.is_empty();
-        let is_replica = application_unit(name, text).is_some_and(|name| name.replica().is_some() && !name.is_scheduled());
+        let is_replica =
+            application_unit(name, text).is_some_and(|name| name.replica().is_some() && !name.is_scheduled());
         matcher.expects_service =
             is_replica || !declared.exposed.is_empty() || (publishes && is_identified && is_certain);
         matcher

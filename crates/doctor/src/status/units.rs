@@ -65,7 +65,8 @@ fn applications(overview: &Overview) -> String {
     let mut rows = vec![["Application", "Service", "Ready"].map(str::to_owned)];
     for (application, services) in overview.applications() {
         rows.extend(services.into_iter().map(|(service, Tally { ready, total })| {
-            [application.to_owned(), service.to_owned(), format!("{ready} of {total}")]
+            let tally = if total == 0 { "scheduled job".to_owned() } else { format!("{ready} of {total}") };
+            [application.to_owned(), service.to_owned(), tally]
         }));
     }
     if rows.len() == 1 { String::new() } else { format!("\n{}", lay_out(&rows)) }

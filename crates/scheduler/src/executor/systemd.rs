@@ -83,7 +83,8 @@ pub(super) async fn reset(units: &[String]) {
 }
 
 pub(super) async fn start(units: &[String]) -> anyhow::Result<()> {
-    let units: Vec<String> = units.iter().map(|name| timer_of(name).unwrap_or_else(|| name.clone())).collect();
+    let units: Vec<String> =
+        units.iter().map(|name| timer_of(name).unwrap_or_else(|| name.clone())).collect();
     systemctl(&["--no-block", "start"], &units, TIMEOUT).await.map(drop)
 }
 
@@ -93,7 +94,9 @@ pub(super) async fn stop(units: &[String]) -> anyhow::Result<()> {
 
 /// Stops units without waiting for those that are ordered after them, which have no bound on their stop time.
 pub(super) async fn stop_at_once(units: &[String]) -> anyhow::Result<()> {
-    systemctl(&["--no-block", "--job-mode=ignore-dependencies", "stop"], &with_timers(units), TIMEOUT).await.map(drop)
+    systemctl(&["--no-block", "--job-mode=ignore-dependencies", "stop"], &with_timers(units), TIMEOUT)
+        .await
+        .map(drop)
 }
 
 pub(super) async fn stop_and_wait(units: &[String]) -> anyhow::Result<()> {

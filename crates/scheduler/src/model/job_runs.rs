@@ -41,7 +41,9 @@ impl EndedRun {
     pub fn failure(&self) -> Option<String> {
         match self.exit {
             Some(ExitCause::Status(0)) => None,
-            None | Some(ExitCause::Stopped | ExitCause::StoppedWhileUnhealthy) => Some("interrupted".to_owned()),
+            None | Some(ExitCause::Stopped | ExitCause::StoppedWhileUnhealthy) => {
+                Some("interrupted".to_owned())
+            }
             Some(cause) => Some(cause.to_string()),
         }
     }

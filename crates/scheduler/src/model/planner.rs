@@ -283,15 +283,17 @@ impl<'a> Planner<'a> {
                     self.assign(name, next);
                 }
             }
-            (Some(new), Some(old)) => match handover.unwrap_or_else(|| self.forced_handover(name, new, old)) {
-                Handover::Waiting => {}
-                Handover::Complete => self.set_role(name, old, Role::Released),
-                Handover::Cancelled(reason) => {
-                    self.set_role(name, new, Role::Released);
-                    self.record_move(name, new, reason.to_owned());
-                    self.make_current(name, old);
+            (Some(new), Some(old)) => {
+                match handover.unwrap_or_else(|| self.forced_handover(name, new, old)) {
+                    Handover::Waiting => {}
+                    Handover::Complete => self.set_role(name, old, Role::Released),
+                    Handover::Cancelled(reason) => {
+                        self.set_role(name, new, Role::Released);
+                        self.record_move(name, new, reason.to_owned());
+                        self.make_current(name, old);
+                    }
                 }
-            },
+            }
         }
     }
 

@@ -103,7 +103,8 @@ pub(super) fn candidates<'a>(
 ) -> Vec<Candidate<'a>> {
     let is_online = |node| table.machines.get(node).is_some_and(|one| one.presence == Presence::Online);
     let mut slots = table.placements.values().flat_map(|placement| &placement.slots);
-    if steady.applications.is_empty() || slots.any(|(node, slot)| slot.role != Role::Current && is_online(node))
+    if steady.applications.is_empty()
+        || slots.any(|(node, slot)| slot.role != Role::Current && is_online(node))
     {
         return Vec::new();
     }
@@ -128,15 +129,21 @@ pub(super) fn candidates<'a>(
     found
 }
 
-fn of_service<'a>(table: &'a Schedule, units: &[&'a str], steady: &'a Steady, time: u64) -> Vec<Candidate<'a>> {
+fn of_service<'a>(
+    table: &'a Schedule,
+    units: &[&'a str],
+    steady: &'a Steady,
+    time: u64,
+) -> Vec<Candidate<'a>> {
     let mut by_node: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     let mut avoided = BTreeSet::new();
     for unit in units {
         let Some(node) = serving_node(table, unit) else { return Vec::new() };
         by_node.entry(node).or_default().push(unit);
-        let recent = table.placements[*unit].moves.iter().filter(|entry| {
-            entry.is_respread() && time < entry.time.saturating_add(BACKOFF_SECONDS)
-        });
+        let recent = table.placements[*unit]
+            .moves
+            .iter()
+            .filter(|entry| entry.is_respread() && time < entry.time.saturating_add(BACKOFF_SECONDS));
         avoided.extend(recent.filter_map(|entry| entry.to.as_deref()).filter(|to| *to != node));
     }
     let count = |node: &str| by_node.get(node).map_or(0, Vec::len);
@@ -169,7 +176,8 @@ fn serving_node<'a>(table: &'a Schedule, name: &str) -> Option<&'a str> {
 /// Whether a second copy can start beside the first, and take over its clients without a failed request.
 fn may_run_twice(table: &Schedule, board: &Board<'_>, name: &str) -> bool {
     let unit = &table.units[name];
-    let (rules, declared) = (&unit.parsed.rules, Declaration::read(name, &unit.signed.text).unwrap_or_default());
+    let (rules, declared) =
+        (&unit.parsed.rules, Declaration::read(name, &unit.signed.text).unwrap_or_default());
     // The name of a replica has no version if even an update has to stop the old copy first.
     let starts_first =
         UnitName::parse(name).and_then(|name| name.replica()).is_some_and(|(version, _)| !version.is_empty());

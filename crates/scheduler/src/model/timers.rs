@@ -22,7 +22,8 @@ pub(crate) fn schedule_of(name: &str, text: &str) -> Option<Cron> {
 /// The file of the timer. systemd never starts a service that is still active, so runs cannot overlap. Without
 /// `Persistent=`, a machine that gets the job back does not repeat a run that another machine has made.
 pub fn timer_text(cron: &Cron) -> String {
-    let events: Vec<String> = cron.calendar_events().iter().map(|event| format!("OnCalendar={event}\n")).collect();
+    let events: Vec<String> =
+        cron.calendar_events().iter().map(|event| format!("OnCalendar={event}\n")).collect();
     format!(
         "# Written by corediscover's scheduler. Change x-schedule in the Compose file instead.\n\
          [Unit]\nDescription=Schedule of %N\n\n[Timer]\n{}AccuracySec=1s\n",

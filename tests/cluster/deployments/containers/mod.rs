@@ -14,7 +14,7 @@ use crate::story::import_busybox;
 const IMAGE: &str = "localhost/busybox:1";
 
 /// Gives each machine [`IMAGE`], whose containers idle by default, and forms a cluster.
-fn prepare(machines: &[Machine]) -> Project {
+pub(super) fn prepare(machines: &[Machine]) -> Project {
     for machine in machines {
         import_busybox(machine, IMAGE, &[r#"CMD ["/bin/sh","-c","trap 'exit 0' TERM; sleep 1d & wait"]"#]);
     }

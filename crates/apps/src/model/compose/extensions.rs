@@ -1,5 +1,6 @@
 //! Our own keys of a service. Compose does not validate them, so each error shows the right form.
 
+use corediscover_catalog::schedule::cron::{Cron, CronError};
 use serde_json::{Map, Value};
 
 use super::backup::{BACKUP_FORMS, Backup};
@@ -20,6 +21,7 @@ pub struct Extensions {
     pub job: Option<bool>,
     pub pinned: Option<bool>,
     pub restart_unhealthy: Option<bool>,
+    pub schedule: Option<Cron>,
     /// The paths to which other applications may write too.
     pub shared: Vec<String>,
 }
@@ -45,6 +47,7 @@ impl Extensions {
             job: reader.switch("x-job")?,
             pinned: reader.switch("x-pinned")?,
             restart_unhealthy: reader.switch("x-restart-unhealthy")?,
+            schedule: reader.schedule()?,
             shared: reader.list("x-shared", "list the paths on the machine, as in [/srv/media]")?,
         })
     }
@@ -68,6 +71,16 @@ impl Reader<'_> {
 
     fn switch(&self, key: &str) -> Result<Option<bool>, Problem> {
         self.read(key, SWITCH_FIX, switch)
+    }
+
+    fn schedule(&self) -> Result<Option<Cron>, Problem> {
+        let key = "x-schedule";
+        let string = |value: &Value| {
+            value.as_str().map(str::to_owned).ok_or_else(|| format!("{value} is not a string"))
+        };
+        let written = self.read(key, "write one cron expression in quotes, as in \"0 3 * * *\"", string)?;
+        let parsed = written.map(|expression| expression.parse()).transpose();
+        parsed.map_err(|CronError { reason, fix }| Problem::in_service(self.service, key, reason, fix))
     }
 
     fn list(&self, key: &str, fix: &str) -> Result<Vec<String>, Problem> {

@@ -5,6 +5,7 @@ mod placement;
 use std::collections::{BTreeMap, BTreeSet};
 
 use corediscover_catalog::schedule::application::{JOB_PREFIX, UnitName};
+use corediscover_catalog::schedule::jobs;
 use corediscover_catalog::schedule::messages::Health;
 use corediscover_catalog::schedule::rows::{Phase, SignedUnit};
 use serde::Serialize;
@@ -168,6 +169,9 @@ fn instances(name: &str, Service { state, description, .. }: &Service, revision:
     if description.is_job {
         let is_due = state.replicas > 0 && !revision.finished_jobs.contains(name);
         return is_due.then(|| format!("{JOB_PREFIX}{}", revision.number)).into_iter().collect();
+    }
+    if description.schedule.is_some() {
+        return (state.replicas > 0).then(|| jobs::INSTANCE.to_owned()).into_iter().collect();
     }
     let prefix = if description.is_in_place { String::new() } else { format!("{}-", state.version) };
     (1..=state.replicas).map(|number| format!("{prefix}{number}")).collect()

@@ -5,7 +5,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use crate::model::compose::Project;
-use crate::model::translate::{Inputs, translate};
+use crate::model::translate::{Inputs, Release, translate};
 use crate::model::{MOUNTS_MAX, container};
 
 fn document(services: Value) -> Value {
@@ -154,4 +154,44 @@ fn replicas_that_need_both_one_machine_and_several_are_refused() {
 fn a_value_of_the_wrong_type_is_reported_with_its_key_and_without_secrets() {
     assert!(refusal(json!({"a": {"image": "a", "shm_size": "much"}})).starts_with("services.a.shm_size: "));
     assert!(!refusal(json!({"a": {"image": "a", "environment": {"KEY": 4417}}})).contains("4417"));
+}
+
+#[test]
+fn keys_that_contradict_a_schedule_are_refused() {
+    let with = |key: &str, value: Value| {
+        let mut service = json!({"image": "a", "x-schedule": "@daily"});
+        service[key] = value;
+        json!({"a": service})
+    };
+    let mut awaited = with("init", true.into());
+    awaited["b"] =
+        json!({"image": "b", "depends_on": {"a": {"condition": "service_completed_successfully"}}});
+    for (services, wanted) in [
+        (
+            with("x-schedule", "0 0 31 4 *".into()),
+            "services.a.x-schedule: the day 31 does not exist in the month 4; choose",
+        ),
+        (with("x-schedule", json!(["@daily"])), "is not a string; write one cron expression in quotes"),
+        (with("x-job", true.into()), "either in each deployment or on a schedule"),
+        (with("deploy", json!({"replicas": 2})), "services.a.deploy: a scheduled job runs once"),
+        (with("deploy", json!({"mode": "global"})), "services.a.deploy: a scheduled job runs once"),
+        (with("x-routes", json!(["example.com"])), "cannot have routes"),
+        (awaited, "services.b.depends_on.a: a runs only at the times of its x-schedule"),
+    ] {
+        let message = refusal(services);
+        assert!(message.contains(wanted), "{message}");
+    }
+    let inputs = Inputs { release: Release::WithoutLastingContainers, ..Inputs::default() };
+    let problems = translate(&project(with("init", true.into())), &inputs).err().unwrap();
+    assert!(problems[0].reason.contains("release does not support scheduled jobs"), "{}", problems[0]);
+}
+
+#[test]
+fn plan_notes_the_surprises_of_a_schedule() {
+    let job =
+        json!({"image": "a", "x-schedule": "0 3 1 * mon", "restart": "always", "stop_grace_period": "1m"});
+    let notes = translate(&project(json!({"a": job})), &Inputs::default()).unwrap().notes.join("\n");
+    for wanted in ["either the day of the month or", "a.restart: it has no effect", "has only 10s to stop"] {
+        assert!(notes.contains(wanted), "{notes}");
+    }
 }

@@ -97,7 +97,7 @@ impl Builder<'_> {
                 self.container.volumes.iter().filter(|one| one.name.as_ref() == Some(&mount.source));
             volumes.any(|volume| volume.driver_opts.as_ref().is_some_and(|options| !options.is_empty()))
         };
-        let (reason, fix) = if self.description.is_job {
+        let (reason, fix) = if self.description.runs_to_completion() {
             ("a job has no backups".to_owned(), "move the key to a service that writes to the same data")
         } else if mounts.is_empty() {
             (

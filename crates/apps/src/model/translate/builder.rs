@@ -63,6 +63,7 @@ impl<'a> Builder<'a> {
             description: Description {
                 image,
                 is_job: project.is_job(name),
+                schedule: project.services[name].extensions.schedule.clone(),
                 is_lasting: inputs.release != Release::WithoutLastingContainers,
                 ..Description::default()
             },

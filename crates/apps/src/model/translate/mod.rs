@@ -10,6 +10,7 @@ mod placement;
 mod ports;
 mod resolver;
 mod routes;
+mod schedule;
 mod scopes;
 mod settings;
 mod supervision;
@@ -121,6 +122,7 @@ pub fn translate(project: &Project, inputs: &Inputs) -> Result<Translation, Vec<
     for builder in &mut builders {
         let names = builder.service.networks.keys().map(|key| project.network_name(key));
         builder.description.adopted_networks = names.filter(|name| adopted_networks.contains(name)).collect();
+        problems.extend(builder.check_schedule().err());
         for step in [Builder::add_settings, Builder::add_networks, Builder::add_ports, Builder::add_secrets] {
             problems.extend(step(builder).err());
         }

@@ -107,8 +107,9 @@ impl Builder<'_> {
     }
 
     fn keeps_anonymous_volumes(&self, service: &str) -> bool {
-        self.project.services[service].extensions.pinned != Some(false)
-            && (!self.project.is_job(service) || self.lends_volumes(service))
+        let extensions = &self.project.services[service].extensions;
+        let is_job = self.project.is_job(service) || extensions.schedule.is_some();
+        extensions.pinned != Some(false) && (!is_job || self.lends_volumes(service))
     }
 
     fn lends_volumes(&self, service: &str) -> bool {

@@ -77,7 +77,9 @@ impl<'a> Builder<'a> {
 
     fn wants_stable_addresses(&self) -> Result<bool, Problem> {
         match self.service.deploy.endpoint_mode.as_deref() {
-            None | Some("vip") => Ok(!self.description.names.is_empty() && !self.description.is_job),
+            None | Some("vip") => {
+                Ok(!self.description.names.is_empty() && !self.description.runs_to_completion())
+            }
             Some("dnsrr") => Ok(false),
             Some(mode) => Err(self.problem(
                 "deploy.endpoint_mode",

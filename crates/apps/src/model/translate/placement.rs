@@ -160,10 +160,11 @@ impl Builder<'_> {
             || rules.exclusive
             || is_paired
             || deploy.update_config.order == "stop-first";
+        self.keep_runs_apart();
         self.check_room_on_one_machine(replicas)?;
         // Two versions of a global service must not open the same files on a machine.
         let writes = self.description.mounts.iter().any(|mount| mount.is_writable);
-        self.description.is_in_place |= writes;
+        self.description.is_in_place |= writes || self.description.schedule.is_some();
         if self.description.is_in_place && deploy.update_config.order == "start-first" {
             self.note(
                 "deploy.update_config.order",
@@ -171,7 +172,12 @@ impl Builder<'_> {
             );
         }
         if self.description.rules.exclusive && self.stop_seconds() > STOP_TIMEOUT.as_secs() {
-            self.note("stop_grace_period", "a service that writes to shared storage has only 10s to stop");
+            let subject = if self.description.schedule.is_some() {
+                "a scheduled job that is not pinned"
+            } else {
+                "a service that writes to shared storage"
+            };
+            self.note("stop_grace_period", format!("{subject} has only 10s to stop"));
         }
         Ok(())
     }

@@ -187,6 +187,10 @@ impl Builder<'_> {
             let reason = format!("a service is limited to {PROXIED_MAX} routes and ports of the proxy");
             return Err(self.problem("x-routes", reason, "use a wildcard, as in *.example.com"));
         }
+        // `check_schedule` has refused the ports of a scheduled job.
+        if self.description.schedule.is_some() {
+            return Ok(());
+        }
         if self.description.is_job {
             let reason = "a job cannot have routes or ports of the proxy";
             return if endpoints.is_empty() {

@@ -88,6 +88,10 @@ impl Builder<'_> {
     }
 
     fn health_check(&self) -> Option<HealthConfig> {
+        // A job often has the image of a server, whose check would fail in the catalog during every run.
+        if self.description.schedule.is_some() {
+            return Some(HealthConfig { test: Some(vec!["NONE".to_owned()]), ..HealthConfig::default() });
+        }
         let check = self.service.healthcheck.as_ref()?;
         let nanoseconds = |time: Option<Time>| time.map(|time| time.nanoseconds);
         Some(HealthConfig {

@@ -28,11 +28,12 @@ impl Builder<'_> {
             }
         };
         let description = &mut self.description;
-        description.may_finish = is_lasting && (description.is_job || restart != "always");
+        description.may_finish =
+            is_lasting && description.schedule.is_none() && (description.is_job || restart != "always");
         // A database that recovers after a crash looks like a hung one.
         let by_default = !description.keeps_data() && restart != "no";
         description.restarts_unhealthy = is_lasting
-            && !description.is_job
+            && !description.runs_to_completion()
             && self.service.extensions.restart_unhealthy.unwrap_or(by_default);
         self.description.drain_seconds = self.drain_seconds();
         self.note_unchecked_start();
@@ -65,7 +66,7 @@ impl Builder<'_> {
     fn drain_seconds(&mut self) -> u64 {
         let (written, description) = (self.service.extensions.drain_seconds, &self.description);
         // The lease of an exclusive unit leaves no time for it.
-        if description.is_lasting && !description.is_job && !description.rules.exclusive {
+        if description.is_lasting && !description.runs_to_completion() && !description.rules.exclusive {
             return written.unwrap_or(DRAIN_SECONDS);
         }
         if written.is_some_and(|seconds| seconds > 0) {

@@ -9,6 +9,7 @@ mod text;
 use std::collections::{BTreeMap, BTreeSet};
 
 use corediscover_catalog::schedule::application::{ANCHOR_PREFIX, UnitName};
+use corediscover_catalog::schedule::cron::Cron;
 use corediscover_catalog::schedule::requirements::Requirements;
 use corediscover_catalog::volume_backups::Policy;
 use corediscover_scheduler::model::unit_data::Store;
@@ -46,7 +47,10 @@ pub const EXIT_STOPPED: u8 = 75;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Description {
     pub image: Image,
+    /// Whether it runs once in each deployment.
     pub is_job: bool,
+    /// The times at which a scheduled job runs. Its unit stays in the table, like a replica.
+    pub schedule: Option<Cron>,
     /// The data on the machine.
     pub mounts: Vec<Mount>,
     /// The volumes that must exist already, and are never deleted.
@@ -60,7 +64,7 @@ pub struct Description {
     pub adopted_networks: BTreeSet<String>,
     /// The services of an application that have one of these names in common run on one machine.
     pub colocations: BTreeSet<String>,
-    /// Whether it is pinned only for the sake of its colocations.
+    /// Whether it is pinned only for the sake of its colocations, or exclusive only for that of its schedule.
     pub is_stateless: bool,
     /// The abilities that it needs of an executor, besides those of lasting containers.
     pub needs: BTreeSet<String>,
@@ -102,10 +106,14 @@ pub struct Supervision {
 }
 
 impl Description {
+    /// Whether the container is meant to do its work and exit, in a deployment or on a schedule.
+    pub fn runs_to_completion(&self) -> bool {
+        self.is_job || self.schedule.is_some()
+    }
+
     /// Whether a new version may change data in a way that an older one cannot read.
     pub fn keeps_data(&self) -> bool {
-        (self.rules.pinned && !self.is_stateless)
-            || self.rules.exclusive
+        ((self.rules.pinned || self.rules.exclusive) && !self.is_stateless)
             || (self.rules.global && self.mounts.iter().any(|mount| mount.is_writable))
     }
 

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use corediscover_base::unit_file::unit_options;
 use corediscover_catalog::schedule::STOP_TIMEOUT;
 use corediscover_catalog::schedule::application::{Declaration, PREFIX, PROGRAM, SECTION, UnitName};
+use corediscover_catalog::schedule::jobs::SCHEDULE_KEY;
 use corediscover_catalog::schedule::requirements::Requirements;
 use corediscover_catalog::volume_backups::Policy;
 
@@ -49,11 +50,14 @@ impl Description {
         let Supervision { restart, restart_seconds, stop_seconds } = supervision;
         lines.push(if self.is_job {
             "Type=oneshot\nRemainAfterExit=yes".to_owned()
+        } else if self.schedule.is_some() {
+            // The executor adds the timer, which starts the unit only while it is inactive.
+            "Type=oneshot".to_owned()
         } else {
             // The start may include a pull.
             format!("Restart={restart}\nRestartSec={restart_seconds}\nTimeoutStartSec=1h")
         });
-        if self.is_lasting && !self.is_job {
+        if self.is_lasting && !self.runs_to_completion() {
             lines.push(format!("SuccessExitStatus={EXIT_STOPPED}"));
             lines
                 .extend((*restart == "on-failure").then(|| format!("RestartForceExitStatus={EXIT_STOPPED}")));
@@ -123,6 +127,7 @@ impl Description {
         }
         lines.add("Drain", Some(self.drain_seconds).filter(|seconds| *seconds > 0));
         lines.0.extend(self.backup.iter().flat_map(Policy::lines));
+        lines.add(SCHEDULE_KEY, &self.schedule);
         lines.switch(Declaration::STABLE, self.has_stable_addresses);
         lines.switch("Job", self.is_job);
         lines.switch("InPlace", self.is_in_place);
@@ -167,6 +172,7 @@ impl Description {
                 login: last("Login"),
             },
             is_job: last("Job").is_some(),
+            schedule: last(SCHEDULE_KEY).and_then(|expression| expression.parse().ok()),
             mounts: mounts
                 .map(|option| Mount {
                     source: option.value.clone(),

@@ -5,6 +5,7 @@ mod transfer;
 use std::path::PathBuf;
 
 use corediscover_base::shell::quote;
+use corediscover_catalog::schedule::jobs::is_scheduled;
 use corediscover_fleet::Machine;
 use corediscover_host::console::{Console, EXIT_SUCCESS, Usage};
 use corediscover_host::hint::fault;
@@ -108,6 +109,10 @@ pub fn run(
         // Only the copies of a global service have the same number, and any working one will do.
         replicas.sort_by_key(|replica| (replica.number, !is_online(&snapshot.overview, &replica.node)));
         replicas.truncate(1);
+    } else if replicas.iter().any(|replica| is_scheduled(&replica.unit)) {
+        let reason =
+            format!("{} gets a new container for each run, which would lack the copy", request.service);
+        return Err(fault(reason, "mount the files in the Compose file, and run `corediscover deploy`"));
     }
     let endpoint = |Replica { unit, container, node, .. }: &Replica| {
         Ok(Endpoint {

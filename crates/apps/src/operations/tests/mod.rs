@@ -6,6 +6,7 @@ mod data;
 mod interruptions;
 mod lease;
 mod placement;
+mod schedules;
 mod selection;
 mod simulation;
 mod stopping;

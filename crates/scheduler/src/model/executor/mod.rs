@@ -342,7 +342,10 @@ impl Executor {
                     entry.pull = entry.pull_before(next, observed, pull);
                     entry.pull.is_some()
                 };
-                if must_wait || (!self.shortages.contains_key(name) && entry.finishes_run_before(next, observed, &mut actions)) {
+                if must_wait
+                    || (!self.shortages.contains_key(name)
+                        && entry.finishes_run_before(next, observed, &mut actions))
+                {
                     return true;
                 }
             }
@@ -404,8 +407,8 @@ impl Executor {
                 // The image can be removed before a later start.
                 let is_present =
                     entry.availability.replace(Availability::Unknown) == Some(Availability::Present);
-                entry.awaited =
-                    ImageRequest::after_start(&entry.installed.assignment).filter(|_| !is_present && entry.job.is_none());
+                entry.awaited = ImageRequest::after_start(&entry.installed.assignment)
+                    .filter(|_| !is_present && entry.job.is_none());
                 self.have_run.extend(self.prepares.then(|| name.clone()));
             } else if entry.bound_to.iter().any(|other| actions.start.contains(other))
                 && inputs.systemd.get(name).is_some_and(Observed::is_down)

@@ -47,7 +47,10 @@ impl Job {
         JobReport {
             current,
             next: next.filter(|_| !observed.is_down() && self.update.is_none()),
-            last: self.runs.last.map(|run| LastRun { started: timestamp(run.started), failure: run.failure() }),
+            last: self
+                .runs
+                .last
+                .map(|run| LastRun { started: timestamp(run.started), failure: run.failure() }),
         }
     }
 }
@@ -84,7 +87,8 @@ impl Entry {
     pub(super) fn job_health(&self, observed: &Observed) -> Option<(Health, String)> {
         let job = self.job.as_ref().filter(|_| !self.is_changing && observed.load == "loaded")?;
         let report = job.report(observed);
-        if self.installed.assignment.desired != Phase::Launched || self.version_after_run(observed).is_some() {
+        if self.installed.assignment.desired != Phase::Launched || self.version_after_run(observed).is_some()
+        {
             return Some((Health::Ready, report.to_string()));
         }
         if !self.installed.started || self.data_obstacle().is_some() {

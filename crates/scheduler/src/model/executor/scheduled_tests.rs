@@ -40,7 +40,8 @@ impl Host {
             "[Service]\nType=oneshot\nExecStart=/bin/v{version}\n[X-Application]\nLasting=true\nSchedule=0 3 * * *\n\
              [X-Fleet]\nExclusive=true\n"
         );
-        self.assignment.unit = Arc::new(SignedUnit { name: JOB.into(), text, version, ..SignedUnit::default() });
+        self.assignment.unit =
+            Arc::new(SignedUnit { name: JOB.into(), text, version, ..SignedUnit::default() });
         self.assignment.desired = Phase::Launched;
     }
 
@@ -71,7 +72,12 @@ impl Host {
                 assignments: Some(&[(JOB.to_owned(), self.assignment.clone())].into()),
                 refusals: &BTreeMap::new(),
                 has_lease: !self.has_no_lease,
-                systemd: &self.executor.units_to_observe().into_iter().map(|name| (name, combined.clone())).collect(),
+                systemd: &self
+                    .executor
+                    .units_to_observe()
+                    .into_iter()
+                    .map(|name| (name, combined.clone()))
+                    .collect(),
                 services: Some(&[]),
             };
             self.executor.set_job_runs(&[(JOB.to_owned(), self.runs.clone())].into(), self.seconds.into());
@@ -99,7 +105,10 @@ fn failure(state: &UnitState) -> Option<String> {
 fn job_is_ready_without_a_run_and_keeps_a_failure_until_a_good_run() {
     let mut host = Host::new();
     let state = host.run(1);
-    assert_eq!((state.health, state.detail.as_str()), (Health::Ready, "its next run is at 1970-01-01T03:00:00Z"));
+    assert_eq!(
+        (state.health, state.detail.as_str()),
+        (Health::Ready, "its next run is at 1970-01-01T03:00:00Z")
+    );
     assert_eq!(host.run(100), state, "an idle job must not write to the log");
     host.begin_run();
     let failed = host.end_run(3);

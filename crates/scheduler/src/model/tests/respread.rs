@@ -80,7 +80,8 @@ impl Site {
             let (table, now) = (self.cluster.table(), Duration::from_secs(self.seconds));
             let steady = self.steadiness.observe(table, |_| Some(&self.record), now);
             let before = self.in_transit();
-            let decision = decide_and_respread(table, &self.cluster.assessment, &steady, |_| true, self.seconds);
+            let decision =
+                decide_and_respread(table, &self.cluster.assessment, &steady, |_| true, self.seconds);
             if let Some(decision) = decision {
                 self.cluster.apply(ScheduleCommand::Decide(decision)).unwrap();
             }

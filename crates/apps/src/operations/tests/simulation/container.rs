@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use corediscover_catalog::schedule::application::UnitName;
+use corediscover_catalog::schedule::jobs::BETWEEN_RUNS;
 use corediscover_catalog::schedule::rows::SignedUnit;
 use corediscover_catalog::schedule::services::LocalService;
 use corediscover_scheduler::model::executor::Observed;
@@ -21,6 +22,8 @@ const LATE_CRASH: Duration = Duration::from_secs(40);
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum State {
+    /// The timer of a scheduled job is set.
+    Scheduled,
     /// The unit has started, and the guard has yet to let the container start.
     Waiting,
     Healthy,
@@ -63,7 +66,7 @@ impl Container {
             image: description.image.source.clone(),
             writes: description.written(name.instance).collect(),
             guarded: GuardedStores::of(&unit.name, &unit.text),
-            state: State::Waiting,
+            state: if name.is_scheduled() { State::Scheduled } else { State::Waiting },
             is_withdrawn: false,
             is_job: description.is_job,
             started: now,
@@ -102,7 +105,7 @@ impl Container {
                 status.is_finished = true;
             }
             State::Stopping { .. } => status.end_run(ExitCause::Stopped, seconds(now)),
-            State::Waiting => {}
+            State::Scheduled | State::Waiting => {}
         }
     }
 
@@ -115,7 +118,10 @@ impl Container {
 
     /// Whether the container runs, or keeps restarting.
     pub(super) fn is_running(&self) -> bool {
-        !matches!(self.state, State::Waiting | State::Finished | State::JobFinished | State::JobFailed)
+        !matches!(
+            self.state,
+            State::Scheduled | State::Waiting | State::Finished | State::JobFinished | State::JobFailed
+        )
     }
 
     pub(super) fn is_serving(&self) -> bool {
@@ -132,6 +138,7 @@ impl Container {
             State::Waiting | State::Healthy | State::Unhealthy => {
                 systemd_state("active", "running", "success")
             }
+            State::Scheduled => systemd_state("active", BETWEEN_RUNS, "success"),
             State::CrashLoop => systemd_state("activating", "auto-restart", "exit-code"),
             State::Finished => systemd_state("inactive", "dead", "success"),
             State::JobFinished => systemd_state("active", "exited", "success"),

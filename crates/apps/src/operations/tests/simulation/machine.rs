@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use corediscover_catalog::schedule::inventory::{APPLICATIONS, ATTACHMENTS, LASTING_CONTAINERS};
+use corediscover_catalog::schedule::jobs;
 use corediscover_catalog::schedule::messages::{Assignment, Plan, Report};
 use corediscover_catalog::schedule::pins::Marker;
 use corediscover_catalog::schedule::signer::Signer;
@@ -41,7 +42,7 @@ impl Machine {
         report.signers.insert(signer.fingerprint());
         report.markers.system = Some(Marker::from_u128(id));
         report.inventory.abilities =
-            [APPLICATIONS, ATTACHMENTS, LASTING_CONTAINERS].map(str::to_owned).into();
+            [APPLICATIONS, ATTACHMENTS, LASTING_CONTAINERS, jobs::ABILITY].map(str::to_owned).into();
         let mut disk = MemoryDisk::default();
         disk.id_prefix = id.to_string();
         Self {
@@ -169,7 +170,7 @@ impl Machine {
         self.statuses.retain(|unit, _| self.report.units.contains_key(unit));
         for (unit, container) in &mut self.containers {
             container.is_withdrawn = actions.withdrawn.contains(&container.name);
-            if actions.stop.contains(unit) {
+            if actions.stop.iter().any(|name| name == unit || Some(name) == jobs::timer_of(unit).as_ref()) {
                 container.stop(now);
             }
         }

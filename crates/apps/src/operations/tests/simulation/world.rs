@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use corediscover_catalog::schedule::GRACE;
 use corediscover_catalog::schedule::requirements::HOSTNAME_KEY;
 use corediscover_catalog::schedule::rows::Presence;
 use corediscover_catalog::schedule::signer::Signer;
+use corediscover_catalog::schedule::{FENCE, GRACE};
 use corediscover_scheduler::model::liveness::Assessment;
 
 use super::container::Container;
@@ -100,7 +100,14 @@ impl World {
             Some(_) => Presence::Dead,
         };
         let presence = self.machines.iter().map(|(node, machine)| ((*node).to_owned(), presence(machine)));
-        Assessment { presence: presence.collect(), ..Assessment::default() }
+        let fenced = self
+            .machines
+            .iter()
+            .filter(|(_, one)| one.off_since.is_some_and(|since| self.now >= since + FENCE));
+        Assessment {
+            presence: presence.collect(),
+            fenced: fenced.map(|(node, _)| (*node).to_owned()).collect(),
+        }
     }
 
     pub(super) fn machine(&mut self, node: &str) -> &mut Machine {
