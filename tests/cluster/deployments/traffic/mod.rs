@@ -5,6 +5,7 @@
 mod existing;
 mod names;
 mod orders;
+mod respread;
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
