@@ -36,6 +36,7 @@ const ONE_DASH_COMMANDS: &[&str] = &[
     "proxy",
     "network",
     "acme",
+    "alerts",
     "reboot",
     "operator",
     "uninstall",

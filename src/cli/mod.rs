@@ -8,6 +8,7 @@ mod acme;
 mod acme_flags;
 mod address;
 mod agent;
+mod alerts;
 mod app;
 mod arguments;
 mod as_consul;
@@ -181,6 +182,8 @@ enum Command {
     Network(Box<network::Args>),
     /// Manage the proxies' automatic HTTPS certificates.
     Acme(Box<acme::Args>),
+    /// Send lasting problems to a webhook, Slack or ntfy.
+    Alerts(Box<alerts::Args>),
     /// Run a local cluster on this machine, for trying things out.
     Up(up::Args),
     /// List the members of the cluster.
@@ -352,6 +355,7 @@ fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
         Command::Reboot(args) => reboot::run(args, output),
         Command::Scheduler(args) => scheduler::run(args, output),
         Command::Acme(args) => acme::run(*args, output),
+        Command::Alerts(args) => alerts::run(&args, output),
         Command::Network(args) => network::run(*args, output),
         Command::Up(args) => up::run(args, output),
         Command::Members(args) => members::run(args, output),

@@ -116,9 +116,9 @@ fn features_are_available_once_all_servers_support_them_even_with_old_clients() 
     match (Release::Old.protocol(), Release::New.protocol()) {
         (1, 2..) => with_an_old_client(coordinates_wait_for_the_last_old_server),
         (2, 3..) => with_an_old_client(acls::acl_policy_waits_for_the_last_old_server),
-        (8, 9..=14) => secure_cluster::pins_wait_for_the_last_old_server(),
-        (13, 14) => secure_cluster::routes_of_applications_wait_for_the_last_old_server(),
-        (14, 14) => secure_cluster::features_work_in_a_mixed_cluster(),
+        (8, 9..=15) => secure_cluster::pins_wait_for_the_last_old_server(),
+        (13, 14..=15) => secure_cluster::routes_of_applications_wait_for_the_last_old_server(),
+        (14, 14) | (15, 15) => secure_cluster::features_work_in_a_mixed_cluster(),
         (old, new) => panic!(
             "there is no scenario for an upgrade from protocol {old} to {new}; add one here, in which a feature \
              that the old release lacks waits for the last old server"

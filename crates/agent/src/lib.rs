@@ -9,7 +9,7 @@
 //! | [`federation`] | the connections to other datacenters, their lookups, and ACL replication |
 //! | `formation` | forming and joining a cluster; `cluster_node.rs` holds the cluster logic that simulated machines also run |
 //! | `role` | promotion and demotion, leaving, and recovery |
-//! | [`tasks`] | on servers: autopilot, session expiry, the scheduler, scheduled snapshots and disk monitoring; on every agent: network coordinates, gossip port probing, user events, the change history, and `exec` |
+//! | [`tasks`] | on servers: autopilot, session expiry, the scheduler, scheduled snapshots, alerts and disk monitoring; on every agent: network coordinates, gossip port probing, user events, the change history, and `exec` |
 //! | [`tasks::leader`] | `serfHealth`, the service `consul`, tombstones, the initial autopilot settings, ACME certificates, the cluster's CA and its ACL policy |
 //! | [`membership`] | the gossip sockets |
 //! | `keys` | the keyring on disk, and the certificates for RPC, HTTPS and checks |

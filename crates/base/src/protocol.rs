@@ -11,7 +11,7 @@ use crate::tags::TagMap;
 pub const FIRST: u32 = 1;
 /// The protocol version of this release. Raise it together with the first command, field, request or rule
 /// that the previous release does not support.
-pub const CURRENT: u32 = 14;
+pub const CURRENT: u32 = 15;
 /// The gossip tag with a member's protocol version.
 pub const TAG: &str = "protocol";
 

@@ -13,6 +13,7 @@
 //! | [`network`] | the container network's settings, addresses, table and messages |
 //! | [`applications`] | the names, stable addresses and routes of the services of applications |
 //! | [`acme`], [`backups`] | the settings, tables and reports of ACME certificates and of scheduled snapshots |
+//! | [`alerts`] | the settings of alerts, the reported problems, and the queue of undelivered events |
 //! | [`state`] | the replicated state machine, [`state::Catalog::apply`]; a catalog is cheap to clone |
 //! | [`acl_explain`] | the rule that decides a request, and its source |
 //! | [`health`] | check definitions, thresholds and output |
@@ -49,6 +50,7 @@
 pub mod acl;
 pub mod acl_explain;
 pub mod acme;
+pub mod alerts;
 pub mod api;
 pub mod applications;
 pub mod backups;

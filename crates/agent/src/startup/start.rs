@@ -28,6 +28,7 @@ use crate::formation::gossip_members::GossipMembers;
 use crate::keys::https::Https;
 use crate::keys::{auto_encrypt, check_certificates};
 use crate::sockets::Sockets;
+use crate::tasks::alerts::AlertTask;
 use crate::tasks::backups::BackupTask;
 use crate::tasks::leader::{AcmeTask, ApplicationsTask, CaSettings, CaTask};
 use crate::tasks::leadership::agent_leads;
@@ -155,7 +156,7 @@ async fn build(mut settings: Settings, how: Birth, source: Arc<Source>) -> anyho
     Ok(agent)
 }
 
-/// Starts the tasks that maintain the cluster's CA, its ACME certificates, its snapshots and the node's saved name.
+/// Starts the tasks that maintain the cluster's CA, its ACME certificates, its snapshots, its alerts and the node's saved name.
 fn start_upkeep(
     settings: &Settings,
     agent: &AgentHandle,
@@ -191,6 +192,9 @@ fn start_upkeep(
         members,
     };
     spawner.start_cancellable("scheduled snapshots", backups.run(leading.clone()));
+    let alerts =
+        AlertTask { agent: agent.clone(), data_dir: settings.data_dir.clone(), leading: leading.clone() };
+    spawner.start_cancellable("alerts", alerts.run());
 }
 
 /// Binds all sockets; fails if an address is in use.

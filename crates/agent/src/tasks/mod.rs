@@ -3,6 +3,7 @@
 //! Servers run autopilot, session expiry, the scheduler, disk monitoring and the tasks in [`leader`]. The other tasks
 //! run on every agent and depend only on the [`AgentHandle`]; `start` lists them.
 
+pub(crate) mod alerts;
 pub(crate) mod autopilot;
 pub(crate) mod backups;
 pub(crate) mod cluster_report;

@@ -13,6 +13,7 @@ use super::tables::{Listed as _, TableName};
 use super::txn::{TxnAnswer, TxnOp};
 use crate::acl::{Identity, Permissions, ResolveToken};
 use crate::acme::{self, Acme, Bundle};
+use crate::alerts::{self, Alerts, DiskWatch};
 use crate::backups::{self, Backups};
 use crate::schedule::Schedule;
 use crate::schedule::overview::{ScheduleQuery, ScheduleRows};
@@ -58,6 +59,10 @@ pub enum ServerQuery {
     AcmeBundle(String),
     /// The state of the scheduled snapshots at this time. Requires protocol 13.
     Backups(i64),
+    /// The state of the alerts at this time. Requires protocol 15.
+    Alerts(i64),
+    /// The usage from which this node reports its disks. Requires protocol 15.
+    DiskWatch(String),
 }
 
 /// The data that a blocking read waits for.
@@ -107,6 +112,10 @@ pub enum ServerRows {
     AcmeBundle(Box<Bundle>),
     /// Response to [`ServerQuery::Backups`].
     Backups(Box<backups::Report>),
+    /// Response to [`ServerQuery::Alerts`].
+    Alerts(Box<alerts::Report>),
+    /// Response to [`ServerQuery::DiskWatch`]; `None` if no alerts are sent.
+    DiskWatch(Option<DiskWatch>),
 }
 
 /// The rows that a read found, and the index that a blocking query waits on.
@@ -142,6 +151,7 @@ impl ServerQuery {
             Self::CaRoot => Awaited::Table(ClusterCa::NAME),
             Self::AcmeReport(_) | Self::AcmeBundle(_) => Awaited::Table(Acme::NAME),
             Self::Backups(_) => Awaited::Table(Backups::NAME),
+            Self::Alerts(_) | Self::DiskWatch(_) => Awaited::Table(Alerts::NAME),
             // These queries never block.
             Self::WhoIs(_) => Awaited::Table(AclTokens::NAME),
             Self::Locks | Self::Txn(_) | Self::Snapshot | Self::Together(_) => Awaited::KeyPrefix(""),
@@ -255,6 +265,14 @@ impl Catalog {
             ServerQuery::Backups(now) => {
                 let rows = ServerRows::Backups(Box::new(self.table::<Backups>().report(*now)));
                 ServerAnswer { index: self.table_index::<Backups>(), rows }
+            }
+            ServerQuery::Alerts(now) => {
+                let rows = ServerRows::Alerts(Box::new(self.table::<Alerts>().report(*now)));
+                ServerAnswer { index: self.table_index::<Alerts>(), rows }
+            }
+            ServerQuery::DiskWatch(node) => {
+                let rows = ServerRows::DiskWatch(self.table::<Alerts>().disk_watch(node));
+                ServerAnswer { index: self.table_index::<Alerts>(), rows }
             }
             ServerQuery::Acl(query) => {
                 let (index, rows) = self.acl_query(query);

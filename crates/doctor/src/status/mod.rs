@@ -1,5 +1,6 @@
 //! An overview of the cluster's leader, members, services and problems, as `corediscover status` prints it.
 
+pub mod alerts;
 pub mod datacenters;
 pub mod instances;
 mod query;
@@ -71,6 +72,9 @@ pub struct Status {
     /// The scheduled snapshots, if they are on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshots: Option<backups::Report>,
+    /// The state of the alerts, unless the agent is too old for them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub alerts: Option<corediscover_catalog::alerts::Report>,
     /// The security mode of the queried agent.
     security: SecurityMode,
     /// The parts of the status that could not be read.
@@ -155,6 +159,7 @@ fn assess(
         federation: None,
         acme: None,
         snapshots: None,
+        alerts: None,
         security: SecurityMode::Off,
         not_checked: Vec::new(),
         gaps: Vec::new(),
@@ -284,6 +289,9 @@ impl Status {
         }
         if let Some(report) = &self.snapshots {
             writeln!(text, "{}", upkeep::snapshot_summary(report))?;
+        }
+        if let Some(report) = &self.alerts {
+            writeln!(text, "{}", alerts::summary(report))?;
         }
         let acls = match self.enforced.default_policy {
             Level::Off => "ACLs are off",

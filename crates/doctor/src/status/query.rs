@@ -15,7 +15,7 @@ use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::{STATE_DIRECTORY, STATE_PATH};
 use corediscover_catalog::sync::servers::TAG_OBSTACLE;
 use corediscover_catalog::sync::{Blocked, GOSSIP_PORT_CHECK, STORAGE_CHECK};
-use corediscover_catalog::{acme, backups};
+use corediscover_catalog::{acme, alerts, backups};
 use corediscover_client::{Client, ClientError, Member};
 use corediscover_gossip::OtherCluster;
 use serde::Deserialize as _;
@@ -144,6 +144,7 @@ pub(crate) async fn read_with(client: &Client, own: &Value) -> Result<Status, Cl
     }
     add_scheduler(client, &mut status, &mut gaps).await?;
     add_upkeep(client, &mut status, &mut gaps).await?;
+    add_alerts(client, &mut status, &mut gaps).await?;
     if own["DebugConfig"][federation::IS_FEDERATED] == true {
         status.federation =
             optional(client.get_json(federation::PATH, &[]).await, "the other datacenters", &mut gaps)?;
@@ -215,6 +216,20 @@ async fn add_upkeep(client: &Client, status: &mut Status, gaps: &mut Vec<Gap>) -
         status.acme = acme.settings.is_on().then_some(acme);
         status.snapshots = snapshots.settings.enabled.then_some(snapshots);
     }
+    Ok(())
+}
+
+/// Adds the report about alerts.
+async fn add_alerts(client: &Client, status: &mut Status, gaps: &mut Vec<Gap>) -> Result<(), ClientError> {
+    if status.leader.is_empty() {
+        return Ok(());
+    }
+    match client.get_json::<alerts::Report>(alerts::PATH, &[("stale", "")]).await {
+        // Older agents have no alerts.
+        Err(ClientError::Status { code: 404, .. }) => {}
+        found => status.alerts = optional(found, "the alerts", gaps)?,
+    }
+    status.warnings.extend(status.alerts.iter().flat_map(super::alerts::warnings));
     Ok(())
 }
 

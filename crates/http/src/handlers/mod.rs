@@ -7,6 +7,7 @@
 pub(crate) mod acl;
 pub(crate) mod acme;
 pub(crate) mod agent;
+pub(crate) mod alerts;
 pub(crate) mod backups;
 pub(crate) mod catalog;
 pub(crate) mod config;

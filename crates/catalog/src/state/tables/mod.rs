@@ -6,6 +6,7 @@
 
 pub mod acl;
 mod acme;
+mod alerts;
 mod applications;
 mod backups;
 pub mod cluster_ca;
@@ -43,6 +44,7 @@ use super::command::{CatalogError, Reply};
 use super::{Catalog, Key};
 use crate::acl::Permissions;
 use crate::acme::Acme;
+use crate::alerts::Alerts;
 use crate::applications::Applications;
 use crate::backups::Backups;
 use crate::network::ContainerNetwork;
@@ -329,4 +331,5 @@ tables! {
     acme: Acme,
     backups: Backups,
     applications: Applications,
+    alerts: Alerts,
 }

@@ -147,6 +147,10 @@ impl Catalog {
                 Indexed { rows: backups, index },
             )
         };
+        let live = &self.tables.alerts;
+        let rows = live.rows.after_restore(saved.table());
+        saved.tables.alerts =
+            Indexed { index: if rows == live.rows { live.index } else { self.index }, rows };
         // A snapshot without a CA must not invalidate the certificates that are in use.
         if saved.tables.cluster_ca.rows.root.is_none() {
             saved.tables.cluster_ca = self.tables.cluster_ca.clone();

@@ -10,6 +10,7 @@ use corediscover_backup::encryption::decrypt;
 use corediscover_base::count::counted;
 use corediscover_base::table::indented;
 use corediscover_catalog::acme::Acme;
+use corediscover_catalog::alerts::Alerts;
 use corediscover_catalog::backups::Backups;
 use corediscover_catalog::network::RequestedSettings;
 use corediscover_catalog::schedule::Schedule;
@@ -179,6 +180,12 @@ impl Restore {
             steps.insert(
                 0,
                 "If the machines have new addresses, update the DNS records of your routes".to_owned(),
+            );
+        }
+        if self.catalog.table::<Alerts>().settings.is_some() {
+            steps.push(
+                "Alerts are paused. Unless this is a practice copy, run `corediscover alerts resume`"
+                    .to_owned(),
             );
         }
         let lines: String =

@@ -1,7 +1,7 @@
-//! The routes of ACME certificates and scheduled snapshots.
+//! The routes of ACME certificates, scheduled snapshots and alerts.
 
 use super::routes;
-use crate::handlers::{acme, backups};
+use crate::handlers::{acme, alerts, backups};
 
 routes! {
     /// Returns the ACME settings, and each certificate's expiry and last error.
@@ -30,6 +30,18 @@ routes! {
         new_member: Waits, forward: OnRequest, body: General, headers: Plain, log: Path;
     /// Changes the schedule of snapshots, and takes a snapshot.
     PUT "/v1/operator/snapshots" => backups::configure.await,
+        permission: AclWrite, acls: Optional, recheck: BarrierFirst, audit: NoRows,
+        new_member: Waits, forward: OnRequest, body: General, headers: Plain, log: Path;
+    /// Returns the settings of alerts without their URLs, the open problems, and the result of the latest test.
+    GET "/v1/operator/alerts" => alerts::report.await,
+        permission: OperatorRead, acls: Optional, recheck: Read, audit: NoRows,
+        new_member: Waits, forward: OnRequest, body: General, headers: Plain, log: Path;
+    /// Has the leader send a test alert with changed settings, which take effect if the test passes.
+    PUT "/v1/operator/alerts" => alerts::configure.await,
+        permission: AclWrite, acls: Optional, recheck: BarrierFirst, audit: NoRows,
+        new_member: Waits, forward: OnRequest, body: General, headers: Plain, log: Path;
+    /// Turns alerts off, and forgets their URLs.
+    DELETE "/v1/operator/alerts" => alerts::turn_off.await,
         permission: AclWrite, acls: Optional, recheck: BarrierFirst, audit: NoRows,
         new_member: Waits, forward: OnRequest, body: General, headers: Plain, log: Path;
 }
