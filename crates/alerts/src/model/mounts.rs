@@ -29,7 +29,9 @@ pub fn local_file_systems(mountinfo: &str) -> Vec<Vec<String>> {
             devices.entry(device).or_default().push(path);
         }
     }
-    devices.values_mut().for_each(|paths| paths.sort_by_key(String::len));
+    for paths in devices.values_mut() {
+        paths.sort_by_key(String::len);
+    }
     devices.into_values().collect()
 }
 

@@ -7,7 +7,6 @@ use corediscover_catalog::acme::{Acme, HostName};
 use corediscover_catalog::alerts::{Alerts, Kind, Problem};
 use corediscover_catalog::backups::Backups;
 use corediscover_catalog::health::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
-use corediscover_catalog::reboot;
 use corediscover_catalog::schedule::alarms::{explain_command, log_command};
 use corediscover_catalog::schedule::messages::Health;
 use corediscover_catalog::schedule::overview::{Alarm, Overview};
@@ -16,6 +15,7 @@ use corediscover_catalog::schedule::{Schedule, detail};
 use corediscover_catalog::state::tables::reboot_lock::RebootLock;
 use corediscover_catalog::state::{Catalog, NodeRow, SERF_HEALTH, Status};
 use corediscover_catalog::sync::{GOSSIP_PORT_CHECK, STORAGE_CHECK};
+use corediscover_catalog::{federation, reboot};
 
 use super::identity::{stable, with_symptom, words};
 use super::line;
@@ -66,16 +66,32 @@ pub fn rebooting(catalog: &Catalog, now: i64) -> Option<&str> {
     reboot::alarm(catalog, grant, now.max(0).unsigned_abs()).is_none().then_some(&grant.node)
 }
 
-/// `absent_voters` are the voters that are not alive in gossip. The catalog has no node for one that has left.
-pub fn survey(catalog: &Catalog, absent_voters: &[String], now: i64) -> Observations {
+/// The facts that the leader knows, and the catalog does not.
+#[derive(Debug, Clone, Default)]
+pub struct LeaderView {
+    pub node: String,
+    /// The voters that are not alive in gossip. The catalog has no node for one that has left.
+    pub absent_voters: Vec<String>,
+    pub federation: Vec<federation::Problem>,
+}
+
+pub fn survey(catalog: &Catalog, view: &LeaderView, now: i64) -> Observations {
     let overview = catalog.table::<Schedule>().overview();
     let mut survey = Survey { catalog, overview: &overview, now, found: Observations::new() };
-    let down = survey.machines(absent_voters);
+    let down = survey.machines(&view.absent_voters);
     for row in catalog.nodes() {
         survey.node(row, down.contains(row.node.node.as_str()));
     }
     survey.units();
     survey.upkeep();
+    for federation::Problem { message, cause, fix, .. } in view.federation.iter().cloned() {
+        // Some messages begin with the leader's name, and the next leader must recognise the problem.
+        let id = format!(
+            "datacenter/{}",
+            stable(message.strip_prefix(&format!("{} ", view.node)).unwrap_or(&message))
+        );
+        survey.add(Kind::Datacenter, &id, &Alarm { message, cause, fix }, Urgency::Normal);
+    }
     survey.found
 }
 
@@ -242,8 +258,14 @@ pub(super) fn classify(alarm: &Alarm, overview: &Overview) -> (String, Urgency) 
         let urgency = if copy.state.health == Health::Failed { Urgency::Normal } else { Urgency::Starting };
         return (with_symptom(&subject, "failing"), urgency);
     }
-    let is_changing =
-        overview.transfer_of(name).is_some() || alarm.message.ends_with(" runs in two versions");
-    let symptom = stable(alarm.message.strip_prefix(name).unwrap_or(&alarm.message));
-    (with_symptom(&subject, &symptom), if is_changing { Urgency::Changing } else { Urgency::Normal })
+    let urgency = if overview.transfer_of(name).is_some() || alarm.message.ends_with(" runs in two versions")
+    {
+        Urgency::Changing
+    } else if unit.excluded.is_none() && alarm.message.ends_with(" is not running") {
+        // The unit has a machine to go to, and waits for its previous copy to stop.
+        Urgency::Starting
+    } else {
+        Urgency::Normal
+    };
+    (with_symptom(&subject, &stable(alarm.message.strip_prefix(name).unwrap_or(&alarm.message))), urgency)
 }

@@ -6,6 +6,7 @@ use corediscover_base::protocol;
 use corediscover_catalog::alerts::{
     AlertCommand, Alerts, Event, Format, Kind, Problem, SettingsChange, Transition,
 };
+use corediscover_catalog::federation;
 use corediscover_catalog::health::NODE_MAINTENANCE;
 use corediscover_catalog::schedule::alarms::log_command;
 use corediscover_catalog::schedule::detail::with_log;
@@ -19,7 +20,7 @@ use serde_json::Value;
 
 use super::message::{Content, JSON_EVENTS_MAX, Origin, TEXT_BYTES_MAX};
 use super::outage::{Obstacle, Voters};
-use super::survey::{Observation, Observations, Urgency, classify, problem, survey};
+use super::survey::{LeaderView, Observation, Observations, Urgency, classify, problem, survey};
 use super::tracker::{OPEN_MAX, Tick, Tracker};
 
 const STEP: u64 = 5;
@@ -80,7 +81,7 @@ impl Leader {
     }
 
     fn run(&mut self, seconds: u64) -> Vec<String> {
-        self.run_with(seconds, |leader| survey(&leader.catalog, &[], leader.now))
+        self.run_with(seconds, |leader| survey(&leader.catalog, &LeaderView::default(), leader.now))
     }
 
     fn observe(&mut self, seconds: u64, id: &str, urgency: Urgency) -> Vec<String> {
@@ -137,6 +138,18 @@ fn dead_machine_neither_starts_nor_resolves_the_problems_of_its_services() {
 }
 
 #[test]
+fn unreachable_datacenter_stays_one_problem_under_a_new_leader() {
+    let mut leader = Leader::new();
+    let events = ["m1", "m2"].map(|node| {
+        let problem =
+            federation::Problem { message: format!("{node} cannot reach s1.dc2"), ..Default::default() };
+        let view = LeaderView { node: node.to_owned(), federation: vec![problem], ..LeaderView::default() };
+        leader.run_with(600, |leader| survey(&leader.catalog, &view, leader.now)).len()
+    });
+    assert_eq!(events, [1, 0]);
+}
+
+#[test]
 fn maintenance_is_not_a_problem() {
     let mut leader = Leader::new();
     leader.check("m1", NODE_MAINTENANCE, Status::Critical);
@@ -176,12 +189,16 @@ fn problem_that_gets_worse_is_not_resolved() {
 fn storm_of_services_is_limited_and_does_not_hide_a_machine() {
     let mut leader = Leader::new();
     let nodes: Vec<String> = (0..OPEN_MAX + 50).map(|number| format!("m{number}")).collect();
-    nodes.iter().for_each(|node| leader.check(node, "http", Status::Critical));
+    for node in &nodes {
+        leader.check(node, "http", Status::Critical);
+    }
     let events = leader.run(300);
     assert_eq!((events.len(), events[OPEN_MAX].as_str()), (OPEN_MAX + 1, "+more/service"));
     leader.check("db", SERF_HEALTH, Status::Critical);
     assert_eq!(leader.run(300), ["+machine/db"]);
-    nodes.iter().for_each(|node| leader.check(node, "http", Status::Passing));
+    for node in &nodes {
+        leader.check(node, "http", Status::Passing);
+    }
     assert_eq!(leader.run(300).len(), OPEN_MAX + 1);
 }
 

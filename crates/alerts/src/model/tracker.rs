@@ -69,9 +69,10 @@ impl Tracker {
         let present = found.keys().chain(overflows.iter().map(|problem| &problem.id));
         let resolved = self.resolved(table, &present.map(|id| subject(id)).collect(), tick);
         started.extend(overflows.iter().filter(|problem| !table.open.contains_key(&problem.id)).cloned());
-        let event = |transition| move |problem| Event { transition, time: tick.now, problem };
-        let started = started.into_iter().map(event(Transition::Started));
-        started.chain(resolved.into_iter().map(event(Transition::Resolved))).collect()
+        let event = |transition, time| move |problem| Event { transition, time, problem };
+        let started = started.into_iter().map(event(Transition::Started, tick.now));
+        let last_seen = tick.now - tick.delay.as_secs().cast_signed();
+        started.chain(resolved.into_iter().map(event(Transition::Resolved, last_seen))).collect()
     }
 
     /// The problems that have lasted long enough, and are not open.

@@ -14,6 +14,8 @@ pub enum Kind {
     Service,
     Snapshot,
     Certificate,
+    /// Any problem of the federation.
+    Datacenter,
     Heartbeat,
 }
 
@@ -43,6 +45,7 @@ pub enum Transition {
 #[serde(rename_all = "PascalCase")]
 pub struct Event {
     pub transition: Transition,
+    /// The time at which the problem had lasted long enough, or at which it ended.
     pub time: i64,
     pub problem: Problem,
 }

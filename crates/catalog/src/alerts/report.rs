@@ -9,7 +9,6 @@ use super::problem::{DiskUsage, Problem};
 use super::settings::Format;
 use super::table::{Alerts, Failure, Test};
 use crate::schedule::overview::Alarm;
-use crate::state::key_of;
 
 const TEST_COMMAND: &str = "corediscover alerts test";
 
@@ -95,7 +94,7 @@ impl Alerts {
             paused: self.paused,
             test: self.test.clone(),
             problems,
-            disks: self.disks.iter().map(|(node, disks)| (node.to_string(), disks.clone())).collect(),
+            disks: self.disks.iter().map(|(node, disks)| (node.clone(), disks.clone())).collect(),
             filtered: false,
             undelivered: self.queue.len(),
             alarms: [paused, undelivered, self.heartbeat_alarm(now)].into_iter().flatten().collect(),
@@ -111,7 +110,7 @@ impl Alerts {
         self.active().map(|settings| DiskWatch {
             percent: settings.disk_percent,
             delay_seconds: settings.delay_seconds,
-            reported: self.disks.get(&key_of(node)).cloned().unwrap_or_default(),
+            reported: self.disks.get(&node.to_lowercase()).cloned().unwrap_or_default(),
         })
     }
 }

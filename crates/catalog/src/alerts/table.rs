@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use super::problem::{DiskUsage, Event, Problem, Transition};
 use super::settings::{Settings, SettingsChange};
 use crate::encoding::pairs;
-use crate::state::{Key, key_of};
 
 /// The number of events that wait for a receiver that is down. Older ones are dropped, and counted.
 pub const QUEUE_MAX: usize = 2000;
@@ -43,9 +42,9 @@ pub struct Alerts {
     pub heartbeat_failure: Option<Failure>,
     /// The number of outages whose end has been recorded.
     pub outages: u64,
-    /// The file systems that are nearly full, by node.
+    /// The file systems that are nearly full, by the node's name in lower case.
     #[serde(with = "pairs")]
-    pub disks: OrdMap<Key, Vec<DiskUsage>>,
+    pub disks: OrdMap<String, Vec<DiskUsage>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -171,10 +170,10 @@ impl Alerts {
                 self.heartbeat_failure = failure.clone().filter(|_| has_heartbeat);
             }
             AlertCommand::ReportDisks { node, disks } if disks.is_empty() => {
-                self.disks.remove(&key_of(node));
+                self.disks.remove(&node.to_lowercase());
             }
             AlertCommand::ReportDisks { node, disks } => {
-                self.disks.insert(key_of(node), disks.clone());
+                self.disks.insert(node.to_lowercase(), disks.clone());
             }
         }
     }

@@ -2,7 +2,9 @@
 
 use super::*;
 use crate::state::recording::assert_recorded;
-use crate::state::{Catalog, ServerQuery, TableCommand};
+use crate::state::{
+    Catalog, Command, Deregistration, NodeRegistration, Registration, ServerQuery, TableCommand,
+};
 
 fn catalog(commands: impl IntoIterator<Item = AlertCommand>) -> Catalog {
     Catalog::after_commands(commands.into_iter().map(TableCommand::Alerts))
@@ -76,12 +78,35 @@ fn full_queue_drops_the_oldest_events_and_counts_them() {
 }
 
 #[test]
+fn disks_of_a_node_are_removed_with_it() {
+    let mut catalog = catalog(set_and([]));
+    let node =
+        NodeRegistration { node: "M1".into(), address: "10.0.0.1".into(), ..NodeRegistration::default() };
+    let disks = vec![DiskUsage { mount_point: "/".to_owned(), space_percent: 93, inode_percent: 4 }];
+    let report =
+        Command::Table(TableCommand::Alerts(AlertCommand::ReportDisks { node: "M1".to_owned(), disks }));
+    let commands = [
+        Command::Register(Box::new(Registration { node, ..Registration::default() })),
+        report.clone(),
+        Command::Deregister(Deregistration { node: "M1".into(), ..Deregistration::default() }),
+        report,
+    ];
+    let counts = commands.map(|command| {
+        catalog.apply(catalog.index() + 1, &command).result.unwrap();
+        catalog.table::<Alerts>().disk_watch("M1").unwrap().reported.len()
+    });
+    assert_eq!(counts, [0, 1, 0, 0]);
+}
+
+#[test]
 fn restored_settings_are_paused_until_an_operator_resumes_them() {
     let saved = catalog(set_and([record(Transition::Started, "a")]));
     let mut alerts = catalog([]).after_restoring(&saved).table::<Alerts>().clone();
     assert_eq!((alerts.active(), alerts.queue.len(), alerts.report(0).alarms.len()), (None, 0, 1));
     let mut apply = |change| {
-        tested(change, None).iter().for_each(|command| alerts.execute(command, 9));
+        for command in &tested(change, None) {
+            alerts.execute(command, 9);
+        }
         alerts.active().is_some()
     };
     assert!(!apply(SettingsChange::default()), "a test does not resume the alerts");
@@ -92,7 +117,9 @@ fn restored_settings_are_paused_until_an_operator_resumes_them() {
 fn new_webhook_of_a_restored_copy_does_not_inherit_the_heartbeat() {
     let mut alerts = catalog([]).after_restoring(&catalog(set_and([]))).table::<Alerts>().clone();
     let change = SettingsChange { heartbeat: None, ..urls("https://drill.test/") };
-    tested(change, None).iter().for_each(|command| alerts.execute(command, 9));
+    for command in &tested(change, None) {
+        alerts.execute(command, 9);
+    }
     assert_eq!(alerts.active().unwrap().heartbeat, None);
 }
 

@@ -144,7 +144,6 @@ pub(crate) async fn read_with(client: &Client, own: &Value) -> Result<Status, Cl
     }
     add_scheduler(client, &mut status, &mut gaps).await?;
     add_upkeep(client, &mut status, &mut gaps).await?;
-    add_alerts(client, &mut status, &mut gaps).await?;
     if own["DebugConfig"][federation::IS_FEDERATED] == true {
         status.federation =
             optional(client.get_json(federation::PATH, &[]).await, "the other datacenters", &mut gaps)?;
@@ -197,11 +196,12 @@ async fn add_scheduler(client: &Client, status: &mut Status, gaps: &mut Vec<Gap>
     Ok(())
 }
 
-/// Adds the reports about ACME certificates and scheduled snapshots, which only servers have.
+/// Adds the reports about alerts, ACME certificates and scheduled snapshots, which only servers have.
 async fn add_upkeep(client: &Client, status: &mut Status, gaps: &mut Vec<Gap>) -> Result<(), ClientError> {
     if status.leader.is_empty() {
         return Ok(());
     }
+    add_alerts(client, status, gaps).await?;
     let reports = tokio::try_join!(
         client.get_json::<acme::Report>(acme::PATH, &[("stale", "")]),
         client.get_json::<backups::Report>(backups::PATH, &[("stale", "")]),
@@ -219,11 +219,7 @@ async fn add_upkeep(client: &Client, status: &mut Status, gaps: &mut Vec<Gap>) -
     Ok(())
 }
 
-/// Adds the report about alerts.
 async fn add_alerts(client: &Client, status: &mut Status, gaps: &mut Vec<Gap>) -> Result<(), ClientError> {
-    if status.leader.is_empty() {
-        return Ok(());
-    }
     match client.get_json::<alerts::Report>(alerts::PATH, &[("stale", "")]).await {
         // Older agents have no alerts.
         Err(ClientError::Status { code: 404, .. }) => {}

@@ -35,7 +35,7 @@ impl AlertTask {
             loop {
                 tokio::select! {
                     biased;
-                    _ = leading.changed() => break,
+                    Ok(()) = leading.changed() => break,
                     () = self.wait_for(|table| table.queue.get_min().map(drop)) => {}
                 }
                 let delay = self.deliver(&mut backoff).await;

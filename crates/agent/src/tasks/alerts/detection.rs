@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 
-use corediscover_alerts::model::survey::survey;
+use corediscover_alerts::model::survey::{LeaderView, survey};
 use corediscover_alerts::model::tracker::{Tick, Tracker};
 use corediscover_catalog::alerts::{AlertCommand, Alerts};
 use corediscover_host::{clock, runtime};
@@ -33,10 +33,21 @@ impl AlertTask {
             // Nothing is known about the time in which this process was stalled or had no quorum.
             let elapsed = std::mem::replace(&mut previous, Instant::now()).elapsed().min(interval * 2);
             let tick = Tick { now: clock::now(), elapsed, delay: settings.delay() };
-            let (catalog, absent) = (self.agent.replica.snapshot(), self.voters().await.absent);
+            let view = LeaderView {
+                node: self.node().to_owned(),
+                absent_voters: self.voters().await.absent,
+                federation: self
+                    .agent
+                    .federation
+                    .view()
+                    .await
+                    .map(|report| report.problems)
+                    .unwrap_or_default(),
+            };
+            let catalog = self.agent.replica.snapshot();
             let table = catalog.table::<Alerts>().clone();
             // The scheduler's overview of a large cluster would delay Raft's heartbeats.
-            let Ok(found) = runtime::spawn_blocking(move || survey(&catalog, &absent, tick.now)).await else {
+            let Ok(found) = runtime::spawn_blocking(move || survey(&catalog, &view, tick.now)).await else {
                 continue;
             };
             for events in tracker.step(&table, &found, tick).chunks(EVENTS_PER_ENTRY_MAX) {

@@ -71,8 +71,10 @@ impl AlertTask {
             } else {
                 failing = None;
                 let is_stable = working_since.get_or_insert_with(Instant::now).elapsed() >= settings.delay();
-                if let Some(end) =
-                    outage.as_ref().filter(|_| is_stable).map(|outage| outage.end(clock::now()))
+                if let Some(end) = outage
+                    .as_ref()
+                    .filter(|_| is_stable)
+                    .map(|outage| outage.end(clock::now() - i64::from(settings.delay_seconds)))
                     && self.write(end).await
                 {
                     outage = None;

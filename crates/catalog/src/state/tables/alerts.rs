@@ -27,6 +27,6 @@ impl Table for Alerts {
     }
 
     fn node_removed(&mut self, node: &Key) -> bool {
-        self.disks.remove(node).is_some()
+        self.disks.remove(&**node).is_some()
     }
 }
