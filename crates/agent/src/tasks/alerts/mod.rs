@@ -125,7 +125,8 @@ impl AlertTask {
     }
 
     async fn voters(&self) -> Voters {
-        let peers = self.agent.consensus.status().await.peers;
+        let mut peers = self.agent.consensus.status().await.peers;
+        peers.sort_by(|one, other| one.name.cmp(&other.name));
         let members = self.agent.members.members();
         let is_alive = |name: &String| {
             name == self.node()

@@ -70,11 +70,12 @@ impl AlertTask {
                 }
             } else {
                 failing = None;
-                let is_stable = working_since.get_or_insert_with(Instant::now).elapsed() >= settings.delay();
-                if let Some(end) = outage
-                    .as_ref()
-                    .filter(|_| is_stable)
-                    .map(|outage| outage.end(clock::now() - i64::from(settings.delay_seconds)))
+                let working = working_since.get_or_insert_with(Instant::now).elapsed();
+                // The sender goes first, so that the end has the same text as the alert.
+                let is_due =
+                    |outage: &&Outage| working >= settings.delay() * if outage.is_sent { 1 } else { 2 };
+                let ended_at = clock::now() - working.as_secs().cast_signed();
+                if let Some(end) = outage.as_ref().filter(is_due).map(|outage| outage.end(ended_at))
                     && self.write(end).await
                 {
                     outage = None;
