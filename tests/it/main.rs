@@ -13,6 +13,7 @@ mod acl_hints;
 mod acl_policy;
 mod acl_races;
 mod acl_revocation;
+mod alerts;
 mod apps;
 mod architecture;
 mod attachments;
