@@ -13,6 +13,8 @@ pub enum Kind {
     Unit,
     Service,
     Snapshot,
+    /// A problem of the backups of a volume.
+    Backup,
     Certificate,
     /// Any problem of the federation.
     Datacenter,

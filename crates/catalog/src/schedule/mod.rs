@@ -82,3 +82,6 @@ pub const SIGNERS_FILE: &str = "/etc/corediscover/allowed_signers";
 pub const METADATA_FILE: &str = "/etc/corediscover/machine-metadata";
 /// The executor's persistent state. The directory exists on every machine that uses the scheduler.
 pub const STATE_DIRECTORY: &str = "/var/lib/corediscover-scheduler";
+/// An environment file with the address at which the executor reaches its agent. A unit is the same on all machines, so it
+/// cannot contain that address.
+pub const AGENT_ADDRESS_FILE: &str = "/run/corediscover-agent-address.env";

@@ -17,6 +17,7 @@ use crate::alerts::{self, Alerts, DiskWatch};
 use crate::backups::{self, Backups};
 use crate::schedule::Schedule;
 use crate::schedule::overview::{ScheduleQuery, ScheduleRows};
+use crate::volume_backups::{self, Access, AccessQuery, VolumeBackups};
 
 /// Size limit for the response to [`ServerQuery::Together`]. No more results are added once their values
 /// reach this many bytes.
@@ -63,6 +64,10 @@ pub enum ServerQuery {
     Alerts(i64),
     /// The usage from which this node reports its disks. Requires protocol 15.
     DiskWatch(String),
+    /// The state of the volumes' backups at this time. Requires protocol 15.
+    VolumeBackups(i64),
+    /// The secrets that open the volumes' repositories. Requires protocol 15.
+    VolumeAccess(AccessQuery),
 }
 
 /// The data that a blocking read waits for.
@@ -116,6 +121,10 @@ pub enum ServerRows {
     Alerts(Box<alerts::Report>),
     /// Response to [`ServerQuery::DiskWatch`]; `None` if no alerts are sent.
     DiskWatch(Option<DiskWatch>),
+    /// Response to [`ServerQuery::VolumeBackups`].
+    VolumeBackups(Box<volume_backups::Report>),
+    /// Response to [`ServerQuery::VolumeAccess`].
+    VolumeAccess(Box<Access>),
 }
 
 /// The rows that a read found, and the index that a blocking query waits on.
@@ -152,6 +161,7 @@ impl ServerQuery {
             Self::AcmeReport(_) | Self::AcmeBundle(_) => Awaited::Table(Acme::NAME),
             Self::Backups(_) => Awaited::Table(Backups::NAME),
             Self::Alerts(_) | Self::DiskWatch(_) => Awaited::Table(Alerts::NAME),
+            Self::VolumeBackups(_) | Self::VolumeAccess(_) => Awaited::Table(VolumeBackups::NAME),
             // These queries never block.
             Self::WhoIs(_) => Awaited::Table(AclTokens::NAME),
             Self::Locks | Self::Txn(_) | Self::Snapshot | Self::Together(_) => Awaited::KeyPrefix(""),
@@ -273,6 +283,17 @@ impl Catalog {
             ServerQuery::DiskWatch(node) => {
                 let rows = ServerRows::DiskWatch(self.table::<Alerts>().disk_watch(node));
                 ServerAnswer { index: self.table_index::<Alerts>(), rows }
+            }
+            ServerQuery::VolumeBackups(now) => {
+                let report = self.table::<VolumeBackups>().report(self.table(), self.table(), *now);
+                let rows = ServerRows::VolumeBackups(Box::new(report));
+                ServerAnswer { index: self.table_index::<VolumeBackups>(), rows }
+            }
+            ServerQuery::VolumeAccess(query) => {
+                let table = self.table::<VolumeBackups>();
+                let rows =
+                    ServerRows::VolumeAccess(Box::new(table.access(query, self.table(), self.table())));
+                ServerAnswer { index: table.urgent_index.max(1), rows }
             }
             ServerQuery::Acl(query) => {
                 let (index, rows) = self.acl_query(query);

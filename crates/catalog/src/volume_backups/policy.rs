@@ -101,6 +101,10 @@ pub struct Recipe {
     /// It runs in a new container with empty volumes, and reads the output of `dump`.
     pub restore: Vec<String>,
     pub mounts: Vec<RecipeMount>,
+    /// The service's variables as `NAME=VALUE`, which may determine where it expects its data.
+    pub environment: Vec<String>,
+    /// The service's user; empty for that of the image.
+    pub user: String,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -200,7 +204,9 @@ impl DeclaredSet {
             }
             sets.push(set);
         }
-        sets.iter_mut().for_each(|set| set.policy.remove_nested());
+        for set in &mut sets {
+            set.policy.remove_nested();
+        }
         sets.sort_by(|one, other| one.name.cmp(&other.name));
         sets
     }

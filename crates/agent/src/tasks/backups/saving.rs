@@ -4,25 +4,33 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use corediscover_agent_core::handle::ReadMode;
+use corediscover_agent_core::handle::{ReadMode, Topic};
 use corediscover_backup::directory;
 use corediscover_catalog::backups::{BackupCommand, Backups, Store};
+use corediscover_catalog::state::TableName;
+use corediscover_catalog::volume_backups::VolumeBackups;
 use corediscover_host::{clock, runtime, web};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::{BackupTask, RETRY_FIRST, RETRY_MAX};
 
 impl BackupTask {
     pub(super) async fn keep_saving(&self) -> Infallible {
         let (mut changes, mut backoff) = (self.changes(), RETRY_FIRST);
+        let mut volumes = self.replica.watch(Topic::Table(TableName::VolumeBackups));
         loop {
             let table = self.table();
             let Some(delay) = table.delay_of(&self.node, clock::now()) else {
                 changes.changed().await;
                 continue;
             };
-            if delay > Duration::ZERO {
-                timeout(delay.min(RETRY_MAX), changes.changed()).await.unwrap_or_default();
+            if delay > Duration::ZERO && !self.lacks_a_password(&table) {
+                tokio::select! {
+                    biased;
+                    () = changes.changed() => {}
+                    () = volumes.changed() => {}
+                    () = sleep(delay.min(RETRY_MAX)) => {}
+                }
                 continue;
             }
             // A server that is cut off would replace its history with copies of one outdated state.
@@ -47,6 +55,13 @@ impl BackupTask {
                 backoff = RETRY_FIRST;
             }
         }
+    }
+
+    /// Whether this server's snapshots are older than a set of volume backups, which a rebuilt cluster could not read.
+    fn lacks_a_password(&self, table: &Backups) -> bool {
+        let snapshots = table.servers.get(&self.node).into_iter().flat_map(|store| &store.snapshots);
+        let newest = snapshots.map(|snapshot| snapshot.index).max().unwrap_or_default();
+        newest < self.replica.load().table::<VolumeBackups>().created_index
     }
 
     async fn save(&self, table: &Backups) -> Store {

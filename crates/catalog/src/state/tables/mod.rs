@@ -19,6 +19,7 @@ pub mod reboot_lock;
 pub mod restoring;
 mod schedule;
 pub mod sessions;
+mod volume_backups;
 
 use std::fmt;
 
@@ -49,6 +50,7 @@ use crate::applications::Applications;
 use crate::backups::Backups;
 use crate::network::ContainerNetwork;
 use crate::schedule::Schedule;
+use crate::volume_backups::VolumeBackups;
 
 /// Which agents hold a table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -332,4 +334,5 @@ tables! {
     backups: Backups,
     applications: Applications,
     alerts: Alerts,
+    volume_backups: VolumeBackups,
 }

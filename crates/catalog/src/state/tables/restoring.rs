@@ -137,6 +137,7 @@ impl Catalog {
         let rows = live.rows.restored(&saved.tables.container_network.rows)?;
         saved.tables.container_network =
             Indexed { index: if rows == live.rows { live.index } else { self.index }, rows };
+        saved.tables.volume_backups = self.volume_backups_after_restore(&saved);
         (saved.tables.acme, saved.tables.backups) = if self.protocol < Backups::PROTOCOL {
             (Indexed::default(), Indexed::default())
         } else {

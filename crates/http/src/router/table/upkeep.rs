@@ -1,7 +1,7 @@
-//! The routes of ACME certificates, scheduled snapshots and alerts.
+//! The routes of ACME certificates, scheduled snapshots, the backups of volumes, and alerts.
 
 use super::routes;
-use crate::handlers::{acme, alerts, backups};
+use crate::handlers::{acme, alerts, backups, volume_backups};
 
 routes! {
     /// Returns the ACME settings, and each certificate's expiry and last error.
@@ -32,6 +32,18 @@ routes! {
     PUT "/v1/operator/snapshots" => backups::configure.await,
         permission: AclWrite, acls: Optional, recheck: BarrierFirst, audit: NoRows,
         new_member: Waits, forward: OnRequest, body: General, headers: Plain, log: Path;
+    /// Returns the backups of the applications' volumes.
+    GET "/v1/operator/volume-backups" => volume_backups::report.await,
+        permission: OperatorRead, acls: Optional, recheck: Read, audit: NoRows,
+        new_member: Waits, forward: OnRequest, body: General, headers: Plain, log: Path;
+    /// Requests, records or deletes the backups of volumes. The machines and `corediscover app` send these commands.
+    PUT "/v1/operator/volume-backups" => volume_backups::change.await,
+        permission: AclWrite, acls: Optional, recheck: BarrierFirst, audit: NoRows,
+        new_member: Waits, forward: Never, body: General, headers: Plain, log: Path;
+    /// Returns the passwords and credentials that open the repositories of `?set=`, or of this machine.
+    GET "/v1/operator/volume-backups/access" => volume_backups::access.await,
+        permission: AclWrite, acls: Optional, recheck: Read, audit: NoRows,
+        new_member: Waits, forward: Never, body: General, headers: Indexed, log: Path;
     /// Returns the settings of alerts without their URLs, the open problems, and the result of the latest test.
     GET "/v1/operator/alerts" => alerts::report.await,
         permission: OperatorRead, acls: Optional, recheck: Read, audit: NoRows,
