@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use corediscover_catalog::schedule::WATCHDOG;
 use corediscover_catalog::schedule::signer::{Signer, SignerError};
+use corediscover_catalog::schedule::{AGENT_ADDRESS_FILE, WATCHDOG};
 use corediscover_host::console::EXIT_SUCCESS;
-use corediscover_host::files::read_text;
+use corediscover_host::files::{MODE_PUBLIC, read_text, write_atomic};
 use corediscover_host::hint::{causes, fault};
 use corediscover_provision::model::in_force::VARIABLE;
 use corediscover_scheduler::model::guard::GuardedStores;
@@ -74,6 +74,8 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             }
             connection.http_addr = settings_file::at_agent(connection.http_addr, settings.as_deref())?;
             let client = connection.local_client()?;
+            let variable = format!("CONSUL_HTTP_ADDR={}\n", connection.http_addr);
+            write_atomic(Path::new(AGENT_ADDRESS_FILE), variable.as_bytes(), MODE_PUBLIC)?;
             logging::start("info")?;
             match block_on(corediscover_scheduler::run(&client, &first_signer))? {}
         }

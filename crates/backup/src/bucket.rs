@@ -118,6 +118,16 @@ pub struct Bucket {
     prefix: String,
 }
 
+/// The place of a [`Bucket`]'s objects, for another S3 client.
+pub struct Location {
+    /// `SCHEME://ENDPOINT/BUCKET/PREFIX/`, even if requests have the bucket in the host name.
+    pub url: String,
+    pub region: String,
+    pub is_in_host_name: bool,
+    /// Whether no object has the prefix.
+    pub is_empty: bool,
+}
+
 impl Bucket {
     pub async fn open(upload: &Upload, cluster: &str) -> anyhow::Result<Self> {
         let (signer, prefix) = locate(upload)?;
@@ -131,6 +141,49 @@ impl Bucket {
 
     pub async fn put(&self, Object { snapshot, content, md5 }: Object) -> anyhow::Result<()> {
         self.write(&snapshot.name, content, &md5).await
+    }
+
+    /// Writes a small object that only the upload's recipients can read.
+    pub async fn put_encrypted(&self, name: &str, plain: &[u8], upload: &Upload) -> anyhow::Result<()> {
+        let content = encryption::encrypt(&upload.recipients, plain)?;
+        let md5 = STANDARD.encode(Md5::digest(&content));
+        self.write(name, content, &md5).await
+    }
+
+    /// Finds out by a listing how the URL has to be read, as [`Self::list`] does.
+    pub async fn locate(&self) -> anyhow::Result<Location> {
+        let Self { signer, prefix, .. } = self;
+        let (region, base) = (signer.region().to_owned(), signer.base_url());
+        let error = match self.is_empty(signer, prefix).await {
+            Ok(is_empty) => {
+                return Ok(Location {
+                    url: format!("{base}{prefix}"),
+                    region,
+                    is_in_host_name: false,
+                    is_empty,
+                });
+            }
+            Err(error) => error,
+        };
+        let Some(other) = in_host_name(signer) else { return Err(error) };
+        let prefix = format!("{}/{prefix}", signer.name());
+        let is_empty = self.is_empty(&other, &prefix).await.or(Err(error))?;
+        let endpoint = other.base_url().as_str().replacen(&format!("//{}.", other.name()), "//", 1);
+        Ok(Location {
+            url: format!("{endpoint}{}/{prefix}", other.name()),
+            region,
+            is_in_host_name: true,
+            is_empty,
+        })
+    }
+
+    async fn is_empty(&self, signer: &rusty_s3::Bucket, prefix: &str) -> anyhow::Result<bool> {
+        let mut action = signer.list_objects_v2(Some(&self.credentials));
+        action.with_prefix(prefix);
+        action.with_max_keys(10);
+        let (_, body) = send(self.client.get(action.sign(SIGNATURE_LIFETIME))).await?;
+        let page = ListObjectsV2::parse_response(&body).context("cannot parse the list of objects")?;
+        Ok(page.contents.is_empty() && page.next_continuation_token.is_none_or(|token| token.is_empty()))
     }
 
     /// Makes the same kinds of requests as an upload, with a small object. The name contains `now`, because credentials that

@@ -69,5 +69,6 @@ pub mod signing;
 pub mod unmanaged;
 
 pub use self::executor::{
-    installed_assignment, remove_markers, remove_units, run, stop_exclusive_units, units_with_local_data,
+    installed_assignment, installed_assignments, remove_markers, remove_units, run, stop_exclusive_units,
+    units_with_local_data,
 };

@@ -5,6 +5,7 @@ use std::path::Path;
 use anyhow::Context as _;
 use corediscover_base::shell::quote;
 use corediscover_catalog::schedule::{MACHINE_PATH, METADATA_FILE, SIGNERS_FILE, STATE_DIRECTORY};
+use corediscover_catalog::volume_backups::STATE_DIRECTORY as BACKUPS;
 use corediscover_client::Client;
 use corediscover_fleet::cluster_key::KEY_FILE;
 use corediscover_host::console::Console;
@@ -100,6 +101,11 @@ pub fn run(options: &UninstallOptions<'_>, console: &mut dyn Console) -> anyhow:
     } else if Path::new(KEY_FILE).exists() {
         console.note(&format!(
             "the cluster key is kept in {KEY_FILE}; delete that file if you retire this machine"
+        ));
+    }
+    if Path::new(BACKUPS).exists() {
+        console.note(&format!(
+            "the backups of volumes are kept in {BACKUPS}; delete that directory if you retire this machine"
         ));
     }
     for dir in [unmanaged::UNITS, unmanaged::LOADED, FLEET_DATA] {

@@ -4,7 +4,7 @@ use corediscover_apps::{container, relay};
 use corediscover_host::runtime::block_on_this_thread;
 
 use crate::cli::connection::{LocalConnectionArgs, explain};
-use crate::cli::{EXIT_SUCCESS, Output, block_on, source};
+use crate::cli::{EXIT_SUCCESS, Output, block_on, logging, source};
 
 #[derive(clap::Subcommand)]
 pub(super) enum Command {
@@ -41,6 +41,9 @@ pub(super) enum Command {
         /// The unit's name.
         unit: String,
     },
+    /// Take and hold the backups of volumes. Runs as app-backups.service.
+    #[command(hide = true)]
+    ServeBackups(Box<LocalConnectionArgs>),
     /// Send the request on standard input to the agent, and print the response.
     #[command(hide = true)]
     Request(Box<LocalConnectionArgs>),
@@ -64,6 +67,11 @@ pub(super) fn run(command: Command, output: &mut Output) -> anyhow::Result<u8> {
             output.data(&serde_json::to_string(&block_on(container::call(std::io::stdin()))?)?)?;
         }
         Command::RemoveContainer { unit } => block_on(container::remove(&unit))?,
+        Command::ServeBackups(connection) => {
+            let client = connection.local_client()?;
+            logging::start("info")?;
+            corediscover_volumes::run(client)?;
+        }
         Command::Request(connection) => {
             let (request, client) = (read_input()?, connection.local_client()?);
             let response = block_on(async {

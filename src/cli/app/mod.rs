@@ -1,5 +1,6 @@
 //! `corediscover app`: inspects and changes the applications that `deploy` has started.
 
+mod backups;
 mod containers;
 pub(super) mod deploy;
 mod forward;
@@ -155,6 +156,14 @@ enum ApplicationCommand {
         #[command(flatten)]
         wait: WaitArgs,
     },
+    /// Back up the services that have `x-backup` now, and wait until all copies are stored.
+    Backup(backups::TakeArgs),
+    /// List the backups of the services' data.
+    Backups(backups::ListArgs),
+    /// Replace a service's data with a backup, also after the loss of its machine.
+    ///
+    /// The service keeps running until the backup has been fetched and verified. Its present data is set aside.
+    Restore(backups::RestoreArgs),
     /// List the recent revisions.
     History(JsonArgs),
     /// Return to an earlier revision. Data stays as it is, and no job runs.
@@ -310,6 +319,9 @@ fn run_on(
             enter::run(access, application, &service, &command, reporter.console)
         }
         ApplicationCommand::Forward(args) => forward::run(&args, access, application, reporter.console),
+        ApplicationCommand::Backup(args) => args.run(access, application, reporter),
+        ApplicationCommand::Backups(args) => args.run(access, application, reporter),
+        ApplicationCommand::Restore(args) => args.run(access, application, reporter),
         ApplicationCommand::Cp(args) => args.run(access, application, reporter.console),
         ApplicationCommand::Stats(args) => args.run(access, application, reporter.console),
         ApplicationCommand::Stop { services, time, wait } => control(&wait)?.stop(&services, time, reporter),

@@ -140,6 +140,7 @@ pub(super) fn run(machines: &MachineOptions, args: Args, output: &mut Output) ->
         acme: args.acme.into_change()?,
         restore: args.restore,
         decrypt_with: args.decrypt_with,
+        restore_volumes: corediscover_apps::operations::backups::restore_lost,
         no_snapshot: args.no_snapshot,
         wait,
     };

@@ -29,6 +29,7 @@ const PURE: &[&str] = &[
     "crates/acme/src/model",
     "crates/alerts/src/model",
     "crates/backup/src/model",
+    "crates/volumes/src/model",
     "crates/network/src/model",
     "crates/provision/src/model",
     "crates/proxy/src/model",
@@ -117,6 +118,7 @@ const PLACES: &[(&str, &[&str])] = &[
             "crates/proxy/src/",
             "crates/apps/src/container/calls.rs",
             "crates/tunnel/src/local_port.rs",
+            "crates/volumes/src/holder/mod.rs",
         ],
     ),
     (
@@ -166,6 +168,7 @@ const PLACES: &[(&str, &[&str])] = &[
             "crates/acme/src/",
             "crates/provision/src/",
             "crates/tunnel/src/",
+            "crates/volumes/src/holder/",
         ],
     ),
     ("println!", &["src/cli/output.rs"]),

@@ -1,6 +1,7 @@
 //! The decisions about applications, without I/O.
 
 pub mod adoption;
+pub mod backups;
 pub mod changes;
 pub mod clashes;
 pub mod compose;

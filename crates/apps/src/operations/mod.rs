@@ -1,6 +1,7 @@
 //! `deploy` and the subcommands of `app`. They block, and a returned `u8` is the command's exit status.
 
 mod adoption;
+pub mod backups;
 mod bundles;
 mod cleanup;
 mod connection;

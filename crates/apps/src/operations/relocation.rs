@@ -89,7 +89,7 @@ impl Controller<'_> {
 }
 
 /// The services would stop, and then find that they cannot start on the target.
-fn check_target(
+pub(super) fn check_target(
     remote: &Remote<'_>,
     snapshot: &Snapshot,
     members: &[Member],
@@ -129,7 +129,7 @@ fn check_target(
 }
 
 /// The replicas that have to stay on one machine with `named`. Those with data come first.
-fn moving_order(snapshot: &Snapshot, named: &UnitName<'_>) -> Vec<Member> {
+pub(super) fn moving_order(snapshot: &Snapshot, named: &UnitName<'_>) -> Vec<Member> {
     let pinned = snapshot.replicas(named.application).filter(|(_, description)| description.rules.pinned);
     let members = pinned.map(|(name, description)| Member {
         unit: snapshot.files[&name.unit()].clone(),

@@ -105,6 +105,10 @@ pub(super) fn remove(
         delete_sent_files(remote, application, &snapshot)?;
         note_leftovers(remote, application, &snapshot, reporter)?;
     }
+    if snapshot.units(application).any(|(_, version)| version.backup.is_some()) {
+        let command = format!("corediscover app -p {application} backups --delete");
+        reporter.console.note(&format!("note: the backups of {application} stay; `{command}` deletes them"));
+    }
     reporter.line(&format!("{application} is removed."));
     Ok(EXIT_SUCCESS)
 }

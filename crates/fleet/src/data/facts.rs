@@ -74,7 +74,8 @@ fn inspect_store(store: &Store, location: &Location, is_source: bool) -> Result<
     if is_source && nearest != path {
         return Err(fault(
             format!("{name} does not exist"),
-            "check that its disk is mounted; if the unit has no data yet, use --without-data",
+            "check that its disk is mounted. If it has never been used, create it on that machine first; --without-data \
+             would leave all other data behind too",
         ));
     }
     if !metadata.is_dir() && !metadata.is_file() {

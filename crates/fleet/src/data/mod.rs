@@ -7,6 +7,8 @@
 //! 2. An `archive` of each store streams through the workstation into a `staging` directory.
 //! 3. Each machine computes a digest of its `tree`. If the digests match, the staged copy is marked as verified.
 //! 4. `activation` renames the verified copies into place.
+//!
+//! `app restore` replaces the first three steps with a `fetch` of a backup.
 
 mod activation;
 mod archive;
@@ -14,6 +16,7 @@ mod checks;
 mod copy;
 mod engine;
 mod facts;
+mod fetch;
 mod guard;
 mod location;
 mod remote;
@@ -27,4 +30,5 @@ mod upload;
 mod users;
 
 pub(crate) use self::copy::DataCopy;
+pub use self::fetch::{Destination, Fetch, FetchEvent};
 pub use self::server::serve;

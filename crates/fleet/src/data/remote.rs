@@ -63,7 +63,7 @@ pub(super) fn stream(
         .follow_until(&command, header.as_bytes(), body.unwrap_or(idle.as_fd()), stop, &mut collect)
         .map_err(|error| {
             if error.is::<Lost>() {
-                fault(causes(&error), format!("repeat the move when {name} is reachable again"))
+                fault(causes(&error), format!("repeat the command when {name} is reachable again"))
             } else {
                 error
             }

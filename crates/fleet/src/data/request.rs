@@ -4,6 +4,7 @@ use corediscover_scheduler::model::unit_data::Store;
 use serde::{Deserialize, Serialize};
 
 use super::facts::Facts;
+use super::fetch::Fetch;
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -58,6 +59,8 @@ pub(super) enum Request {
         id: String,
         store: Store,
     },
+    /// Prints a line of JSON for each event.
+    Fetch(Box<Fetch>),
 }
 
 impl Request {

@@ -50,8 +50,9 @@ fn exit_when_input_ends() {
 
 fn execute(request: Request, mut input: File) -> Result<Option<Value>> {
     let locate = |stores: &[Store]| stores.iter().map(Location::of).collect::<Result<Vec<_>>>();
-    // `Receive` takes no lock, so that an attempt with a dead connection cannot block the next one.
-    let needs_lock = !request.is_read_only() && !matches!(request, Request::Receive { .. });
+    // The long requests take no lock, so that an attempt with a dead connection cannot block the next one.
+    let needs_lock =
+        !request.is_read_only() && !matches!(request, Request::Receive { .. } | Request::Fetch(_));
     let _lock = needs_lock.then(lock).transpose().with_context(|| format!("cannot lock {LOCK_FILE}"))?;
     let mut response = Value::Null;
     match request {
@@ -107,6 +108,7 @@ fn execute(request: Request, mut input: File) -> Result<Option<Value>> {
         }
         Request::BeginUpload { id, store, is_directory } => upload::begin(&store, &id, is_directory)?,
         Request::FinishUpload { id, store } => upload::finish(&store, &id)?,
+        Request::Fetch(fetch) => return fetch.execute().map(|()| None),
         Request::Discard { stores } => {
             // One store's error must not leave the copies of the others on the disk.
             let results: Vec<_> =

@@ -62,6 +62,11 @@ impl PrivateDirectory {
     pub(super) fn join(&self, name: &str) -> PathBuf {
         format!("/proc/self/fd/{}/{name}", self.0.as_raw_fd()).into()
     }
+
+    /// Like [`Self::join`], for a child process.
+    pub(super) fn shared_path(&self, name: &str) -> PathBuf {
+        format!("/proc/{}/fd/{}/{name}", std::process::id(), self.0.as_raw_fd()).into()
+    }
 }
 
 /// The staging directory of one attempt for one store.
@@ -90,6 +95,11 @@ impl Staging {
 
     pub(super) fn data(&self) -> PathBuf {
         self.0.join(DATA)
+    }
+
+    /// The path of an entry through which a child process reaches it too.
+    pub(super) fn shared_path(&self, name: &str) -> PathBuf {
+        self.0.shared_path(name)
     }
 
     pub(super) fn receive(&self, input: Stdio) -> Result<()> {

@@ -18,6 +18,8 @@ pub(crate) enum Software {
     Iptables,
     /// The userspace implementation, for a kernel without WireGuard.
     WireGuard,
+    /// Only the services with `x-backup` need it.
+    Restic,
 }
 
 impl Software {
@@ -30,6 +32,7 @@ impl Software {
             Self::Iproute2 => "iproute2",
             Self::Iptables => "iptables",
             Self::WireGuard => "wireguard-go",
+            Self::Restic => "restic",
         }
     }
 
@@ -37,7 +40,7 @@ impl Software {
     fn packages(self, family: Family) -> &'static [&'static str] {
         use Family::{Arch, Debian, Fedora, RedHat, Suse, Unknown};
         match (self, family) {
-            (_, Unknown) | (Self::Resolver, Arch) => &[],
+            (_, Unknown) | (Self::Resolver, Arch) | (Self::Restic, RedHat) => &[],
             (Self::Docker, Debian) => &["docker.io", "ca-certificates"],
             (Self::Docker, Fedora) => &["moby-engine"],
             (Self::Docker, RedHat) => &["docker-ce"],
@@ -52,6 +55,7 @@ impl Software {
             (Self::Iptables, Fedora | RedHat) => &["iptables-nft"],
             (Self::Iptables, _) => &["iptables"],
             (Self::WireGuard, _) => &["wireguard-go"],
+            (Self::Restic, _) => &["restic"],
         }
     }
 }
@@ -125,6 +129,7 @@ impl System {
                 ("iproute2", Software::Iproute2),
                 ("iptables", Software::Iptables),
                 ("wireguard", Software::WireGuard),
+                ("restic", Software::Restic),
             ]),
             installed: select(&[("dockerd", Software::Docker), ("resolved-unit", Software::Resolver)]),
             has_ufw: report.has("ufw"),
@@ -151,6 +156,8 @@ impl System {
         let mut all = required.clone();
         all.extend([Software::Docker, resolver]);
         all.extend((features.proxy && self.family != Family::Unknown).then_some(Software::HAProxy));
+        let has_restic_package = !Software::Restic.packages(self.family).is_empty();
+        all.extend((features.applications && has_restic_package).then_some(Software::Restic));
         Missing { all: &all - &self.working, required: &required - &self.working }
     }
 
@@ -273,8 +280,14 @@ mod tests {
             system.command(&system.missing(APPLICATIONS))
         };
         let start = "&& systemctl enable --now docker";
-        assert_eq!(command("dnf").unwrap(), format!("dnf install -y moby-engine haproxy iproute {start}"));
-        assert_eq!(command("zypper").unwrap(), format!("zypper install -y docker haproxy iproute2 {start}"));
+        assert_eq!(
+            command("dnf").unwrap(),
+            format!("dnf install -y moby-engine haproxy iproute restic {start}")
+        );
+        assert_eq!(
+            command("zypper").unwrap(),
+            format!("zypper install -y docker haproxy iproute2 restic {start}")
+        );
         assert_eq!(command("emerge"), None);
     }
 

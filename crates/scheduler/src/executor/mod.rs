@@ -150,13 +150,18 @@ pub async fn remove_units() -> anyhow::Result<Vec<String>> {
     Ok(names)
 }
 
+/// The assignments of all units that are installed on this machine. Their signatures have been verified.
+pub fn installed_assignments() -> anyhow::Result<Vec<Assignment>> {
+    Ok(unit_files::read_records()?.into_iter().map(|record| record.assignment).collect())
+}
+
 /// The assignment with which a unit is installed on this machine.
 ///
 /// # Errors
 /// If the records cannot be read, or the unit is not in them.
 pub fn installed_assignment(unit: &str) -> anyhow::Result<Assignment> {
-    let mut assignments = unit_files::read_records()?.into_iter().map(|record| record.assignment);
-    assignments
+    installed_assignments()?
+        .into_iter()
         .find(|one| one.unit.name == unit)
         .with_context(|| format!("the scheduler has not installed {unit} here"))
 }

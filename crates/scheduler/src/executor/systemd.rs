@@ -102,5 +102,5 @@ pub(super) async fn stop_at_once(units: &[String]) -> anyhow::Result<()> {
 pub(super) async fn stop_and_wait(units: &[String]) -> anyhow::Result<()> {
     let mut running = observe(units).await?;
     running.retain(|_, observed| !observed.is_down());
-    systemctl(&["stop"], &with_timers(&Vec::from_iter(running.into_keys())), STOP_TIMEOUT).await.map(drop)
+    systemctl(&["stop"], &with_timers(&running.into_keys().collect::<Vec<_>>()), STOP_TIMEOUT).await.map(drop)
 }

@@ -44,6 +44,10 @@ struct Volume {
 pub(super) struct MachineDisk(RefCell<BTreeMap<Store, Location>>);
 
 impl MachineDisk {
+    pub(super) fn directory(&self, store: &Store) -> anyhow::Result<Option<PathBuf>> {
+        Ok(if let Location::Directory { path, .. } = self.locate(store)? { Some(path) } else { None })
+    }
+
     fn locate(&self, store: &Store) -> anyhow::Result<Location> {
         let Store::Volume { engine, name } = store else {
             return Ok(Location::Directory { path: store.source().into(), is_prunable: false });

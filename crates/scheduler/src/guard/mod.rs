@@ -17,8 +17,9 @@ use corediscover_host::versioned::Format;
 use self::disk::MachineDisk;
 pub use self::disk::unmounted_disk;
 pub use self::holder::HOLDER;
-use crate::model::guard::{CopyReport, GuardedStores, Records, Request};
+use crate::model::guard::{CopyReport, Disk as _, GuardedStores, Records, Request, Stamp};
 use crate::model::run_status::Obstacle;
+use crate::model::unit_data::Store;
 use crate::run_files;
 
 const FORMAT: Format = Format::new(1);
@@ -79,6 +80,26 @@ pub fn record(unit: &str, stores: &GuardedStores) -> anyhow::Result<()> {
     let mut disk = MachineDisk::default();
     read_records()?.obstacle(stores, &disk)?;
     update_records(|records| records.record(unit, stores, &mut disk))
+}
+
+/// The data on which a unit would start now.
+#[derive(Debug, PartialEq, Eq)]
+pub struct CurrentData {
+    /// It has no symbolic links.
+    pub path: PathBuf,
+    pub stamp: Option<Stamp>,
+}
+
+/// Fails if the store is missing, or is not the data that the machine has recorded.
+pub fn current_data(store: &Store) -> anyhow::Result<CurrentData> {
+    let disk = MachineDisk::default();
+    let stores = GuardedStores { owned: [store.clone()].into(), ..GuardedStores::default() };
+    if let Some(reason) = read_records()?.obstacle(&stores, &disk)? {
+        anyhow::bail!(reason);
+    }
+    let path = disk.directory(store)?.with_context(|| format!("{store} does not exist on a local disk"))?;
+    let path = path.canonicalize().with_context(|| format!("cannot find {store}"))?;
+    Ok(CurrentData { path, stamp: disk.find(store)?.and_then(|found| found.stamp) })
 }
 
 /// Executes a request of an operator's command.

@@ -79,9 +79,10 @@ fn command(key: &str, value: &Value) -> Result<Vec<String>, String> {
     if words.first().is_none_or(|program| program.trim().is_empty()) {
         return Err(format!("{key} is empty"));
     }
-    Ok(if value.is_array() {
-        words
-    } else {
-        ["/bin/sh", "-ec"].map(str::to_owned).into_iter().chain(words).collect()
-    })
+    if value.is_array() {
+        return Ok(words);
+    }
+    // Older versions of dash lack this option, and would exit.
+    let script = format!("(set -o pipefail) 2>/dev/null && set -o pipefail\n{}", words.concat());
+    Ok(vec!["/bin/sh".to_owned(), "-ec".to_owned(), script])
 }

@@ -1,6 +1,7 @@
 //! Tests of the decisions about applications, against a simulated scheduler table.
 
 mod adoption;
+mod backups;
 mod changes;
 mod clashes;
 mod formats;

@@ -44,6 +44,16 @@ impl Builder<'_> {
         let mounts = self.backed_up_mounts(&backup.exclude)?;
         self.check_backup(&mounts)?;
         let has_dump = !backup.dump.is_empty();
+        // A restore would empty the mounts that the dump does not include.
+        if has_dump && mounts.len() > 1 {
+            let targets = enumerate(mounts.iter().map(|mount| &mount.target));
+            let fix = "list the others under `exclude`, or mount them read-only";
+            return Err(self.problem(
+                KEY,
+                format!("a dump restores one mount, but the service writes to {targets}"),
+                fix,
+            ));
+        }
         self.description.backup = Some(Policy {
             sources: mounts.iter().map(|mount| mount.source.clone()).collect(),
             interval_seconds: u32::try_from(backup.every.as_secs()).unwrap_or(u32::MAX),
@@ -55,7 +65,16 @@ impl Builder<'_> {
             has_dump,
         });
         if has_dump {
-            let recipe = Recipe { dump: backup.dump.clone(), restore: backup.restore.clone(), mounts };
+            if backup.dump.iter().any(|word| word.replace("||", "").contains('|')) {
+                self.note(KEY, "in a shell without pipefail, a pipe hides the failure of a dump; restic compresses the output itself");
+            }
+            let recipe = Recipe {
+                dump: backup.dump.clone(),
+                restore: backup.restore.clone(),
+                mounts,
+                environment: self.container.create.env.clone().unwrap_or_default(),
+                user: self.container.create.user.clone().unwrap_or_default(),
+            };
             let content = Content(serde_json::json!(recipe).to_string().into());
             let file = AttachedFile { content, mode: 0o400, ..AttachedFile::default() };
             self.attachments.files.insert(RECIPE_FILE.to_owned(), file);
@@ -75,7 +94,7 @@ impl Builder<'_> {
             Some(RecipeMount { source: fields.next()?, target: fields.next()? })
         };
         let binds = self.container.host().binds.iter().flatten().filter_map(read_bind);
-        let mut mounts: Vec<RecipeMount> =
+        let mounts: Vec<RecipeMount> =
             binds.filter(|mount| written.contains(mount.source.as_str())).collect();
         let is_at = |mount: &RecipeMount, path: &String| Path::new(&mount.target) == Path::new(path);
         if let Some(path) = exclude.iter().find(|path| !mounts.iter().any(|mount| is_at(mount, path))) {
@@ -87,7 +106,18 @@ impl Builder<'_> {
                 fix,
             ));
         }
-        mounts.retain(|mount| !exclude.iter().any(|path| is_at(mount, path)));
+        let (excluded, mounts): (Vec<_>, Vec<_>) =
+            mounts.into_iter().partition(|mount| exclude.iter().any(|path| is_at(mount, path)));
+        let is_included = |inner: &&RecipeMount| {
+            mounts.iter().any(|outer| Path::new(&inner.source).starts_with(&outer.source))
+        };
+        if let Some(mount) = excluded.iter().find(is_included) {
+            let reason = format!(
+                "{} cannot be excluded, because another mount contains {}",
+                mount.target, mount.source
+            );
+            return Err(self.problem(KEY, reason, "move that data out of the other mount's directory"));
+        }
         Ok(mounts)
     }
 

@@ -24,7 +24,7 @@ use super::remote::{Remote, check_abilities};
 use super::revision::Checked;
 use super::ssh::connect;
 use super::stored_record::StoredRecord;
-use super::{Access, Reporter, UNCHANGED, bundles, refusal, spares, submission};
+use super::{Access, Reporter, UNCHANGED, backups, bundles, refusal, spares, submission};
 use crate::model::compose::Project;
 use crate::model::data::{Claim, LeftBehind, Replacement, services_that_gain_draining, upgraded_services};
 use crate::model::local::Choice;
@@ -126,6 +126,7 @@ pub(super) fn deploy(
     checked.check_reach(&remote).context(UNCHANGED)?;
     note_neighbours_and_upgrades(&checked, reporter);
     checked.warn(&remote, reporter);
+    backups::deployment::check(&remote, &checked, reporter).context(UNCHANGED)?;
     if options.dry_run {
         return print_plan(checked.application(), &checked.summary(&remote), reporter);
     }
@@ -137,6 +138,7 @@ pub(super) fn deploy(
     }
     bundles::send(&remote, &checked.request.target, &checked.snapshot, &translator.bundles, reporter)
         .context(UNCHANGED)?;
+    backups::deployment::start_service(&remote, &checked, reporter).context(UNCHANGED)?;
     checked.apply(&remote, &mut stored, &translator.sealer, reporter)
 }
 

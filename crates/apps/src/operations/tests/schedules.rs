@@ -72,7 +72,7 @@ fn job_can_become_a_service_and_a_job_again() {
 #[test]
 fn job_without_data_is_exclusive_and_leaves_a_dead_machine() {
     let cluster = deployed();
-    let nodes = || Vec::from_iter(cluster.overview().units[UNIT].copies.keys().cloned());
+    let nodes = || cluster.overview().units[UNIT].copies.keys().cloned().collect::<Vec<_>>();
     let before = nodes();
     assert!(cluster.overview().units[UNIT].exclusive);
     cluster.power_off(&before[0]);

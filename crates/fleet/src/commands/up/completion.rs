@@ -90,6 +90,9 @@ impl Completion {
             output.note(&format!("warning: {}; run `corediscover kv put {IPV6_KEY} true`", causes(&error)));
         }
         let acme = acme::configure(fleet, &options.acme, wait, output);
+        if let Some(restore) = &restore {
+            restore.bring_volumes(fleet, machines, options, output);
+        }
         let next_steps = restore.map(|restore| restore.finish(fleet, &signers.unwrap_or_default(), wait));
         let serving =
             Proof { facts: &facts, proxies: &proxies, firewalls: &firewalls, runs_applications, wait }

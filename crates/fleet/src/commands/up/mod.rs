@@ -53,6 +53,10 @@ use crate::Machine;
 use crate::model::addresses::{AddressChoice, InvalidChoice};
 use crate::model::formation::{self, Expected, Facts, Part, Plan, Refusal, RequestedSettings};
 
+/// Restores the volumes that wait for their data, within a timeout for each step. The crate `apps` implements it, and depends
+/// on this one.
+pub type RestoreVolumes = fn(MachineOptions, Duration, &mut dyn Console) -> anyhow::Result<()>;
+
 /// Options of `fleet up`. The command's help describes the flags with the same names.
 pub struct Options {
     pub hosts: Vec<String>,
@@ -76,6 +80,7 @@ pub struct Options {
     pub acme: SettingsChange,
     pub restore: Option<PathBuf>,
     pub decrypt_with: Vec<PathBuf>,
+    pub restore_volumes: RestoreVolumes,
     pub no_snapshot: bool,
     pub wait: Duration,
 }

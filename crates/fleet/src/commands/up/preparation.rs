@@ -1,6 +1,7 @@
 //! Prepares the machines for the installation: their firewalls, their addresses and their software.
 
 use anyhow::ensure;
+use corediscover_catalog::volume_backups;
 use corediscover_host::console::Console;
 use corediscover_host::hint::fault;
 
@@ -74,7 +75,10 @@ impl Preparation<'_> {
         };
         let guarded = all.iter().filter(|number| systems[**number].has_ufw).map(guarded).collect();
         let adds_machines = all.iter().any(|number| self.is_new(*number));
-        let firewalls = Firewalls::choose(guarded, &ports, adds_machines, self.options.open_ports, output);
+        // The address test leaves this port out, because a cluster without `x-backup` works without it.
+        let backups = self.runs_applications.then_some(Port::tcp(volume_backups::PORT));
+        let opened: Vec<Port> = ports.iter().copied().chain(backups).collect();
+        let firewalls = Firewalls::choose(guarded, &opened, adds_machines, self.options.open_ports, output);
         if adds_machines {
             firewalls.warn_about_absent(&fleet.down, facts, output);
         }

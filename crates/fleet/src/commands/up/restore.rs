@@ -19,9 +19,10 @@ use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::rows::Phase;
 use corediscover_catalog::schedule::signer::Signer;
 use corediscover_catalog::state::{Catalog, Depth};
+use corediscover_catalog::volume_backups::VolumeBackups;
 use corediscover_host::bounded;
 use corediscover_host::console::Console;
-use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_host::hint::{self, WithHint as _, fault};
 use corediscover_provision::model::network::NetworkOptions;
 use corediscover_scheduler::model::progress::{Progress, progress};
 use corediscover_scheduler::signing::check_signers;
@@ -128,6 +129,25 @@ impl Restore {
             counted(units.count() + self.held.len(), "unit")
         ));
         Ok(())
+    }
+
+    /// Restores the volumes that have backups. After a failure, their services keep waiting.
+    pub(super) fn bring_volumes(
+        &self,
+        fleet: &mut Fleet,
+        machines: &MachineOptions,
+        options: &Options,
+        output: &mut dyn Console,
+    ) {
+        if self.catalog.table::<VolumeBackups>().sets.values().all(|set| set.is_deleted) {
+            return;
+        }
+        if let Err(error) =
+            (options.restore_volumes)(machines.or_listed(&options.hosts), options.wait, output)
+        {
+            output.note(&hint::report(&hint::advise_if_none(error, ADVICE)));
+            fleet.failed.push("the volumes".to_owned());
+        }
     }
 
     /// Starts the held units. They are started in order, so the last one shows whether an earlier run has finished this step.

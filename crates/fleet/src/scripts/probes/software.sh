@@ -24,6 +24,7 @@ has_unit systemd-resolved.service && field resolved-unit
 { grep -qs '^nameserver[[:space:]]*127\.0\.0\.5[34]' /etc/resolv.conf || grep -qs '^hosts:[^#]*resolve' /etc/nsswitch.conf; } &&
   field uses-resolved
 has haproxy && field haproxy
+{ has restic || [ -x /opt/bin/restic ]; } && field restic
 has ip && field iproute2
 has iptables-save && has iptables-restore && field iptables
 # Debian 12 installs wireguard-go under the second name.

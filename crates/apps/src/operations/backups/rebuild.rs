@@ -1,0 +1,94 @@
+//! The step of `fleet up --restore` that brings the volumes back.
+
+use std::time::Duration;
+
+use corediscover_catalog::schedule::application::UnitName;
+use corediscover_catalog::volume_backups::{DeclaredSet, Report};
+use corediscover_fleet::commands::machines::MachineOptions;
+use corediscover_host::console::Console;
+use corediscover_host::hint::{self, fault};
+
+use super::restore::{Occasion, RestoreRequest, Restorer};
+use crate::model::enumerate;
+use crate::operations::remote::Remote;
+use crate::operations::ssh::connect;
+use crate::operations::{Access, Reporter};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Each repository takes a run of restic.
+const SCAN_TIME_PER_SET: Duration = Duration::from_secs(20);
+
+/// Restores the newest backup of each set whose machine is gone. A repeated call continues with those that are left.
+pub fn restore_lost(
+    machines: MachineOptions,
+    timeout: Duration,
+    console: &mut dyn Console,
+) -> anyhow::Result<()> {
+    let access = Access { machines, cluster_id: None };
+    let session = connect(&access, console)?;
+    let remote = &Remote::new(&session)?;
+    console.note("searching for the newest backups of the volumes");
+    let (report, mut failed) = (wait_for_scan(remote, timeout)?, Vec::new());
+    for DeclaredSet { name, unit, .. } in report.sets.values().filter_map(|set| set.declared.as_ref()) {
+        // The restore of an earlier set may have brought this one along.
+        let is_lost = remote.cluster.overview()?.pins.get(unit).is_some_and(|pin| pin.problem.is_some());
+        let Some((_, index)) = UnitName::parse(unit).and_then(|name| name.replica()).filter(|_| is_lost)
+        else {
+            continue;
+        };
+        let request = RestoreRequest {
+            service: name.service().to_owned(),
+            index,
+            is_confirmed: true,
+            timeout,
+            ..RestoreRequest::default()
+        };
+        let restorer =
+            Restorer { session: &session, remote, application: name.application(), request: &request };
+        if let Err(error) = restorer.replace_data(Occasion::Rebuild, &mut Reporter { console, json: true }) {
+            let command = format!("corediscover app -p {} restore {}", name.application(), name.arguments());
+            let error = hint::advise(
+                error.context(format!("cannot restore {name}")),
+                format!("`{command}` tries again"),
+            );
+            console.note(&hint::report(&error));
+            failed.push(name.to_string());
+        }
+    }
+    anyhow::ensure!(
+        failed.is_empty(),
+        "these services still wait for their data: {}",
+        enumerate(failed.iter())
+    );
+    Ok(())
+}
+
+/// The snapshot lists only the backups that are older than itself, so restoring one of those would lose data needlessly.
+fn wait_for_scan(remote: &Remote<'_>, timeout: Duration) -> anyhow::Result<Report> {
+    let begin = remote.process.now();
+    loop {
+        let (report, machines) = (remote.backups()?, remote.nodes(&remote.cluster.overview()?).len());
+        let unscanned =
+            report.sets.values().filter_map(|set| set.stored.as_ref()).flat_map(|set| &set.unscanned);
+        let has_started = report.available.iter().filter(|place| place.node().is_some()).count() >= machines;
+        if has_started
+            && !unscanned.into_iter().any(|repository| report.available.contains(&repository.place))
+        {
+            return Ok(report);
+        }
+        let sets = u32::try_from(report.sets.len()).unwrap_or(u32::MAX);
+        if remote.process.since(begin) >= timeout + SCAN_TIME_PER_SET * sets {
+            let problems =
+                report.sets.values().filter_map(|set| set.stored.as_ref()).flat_map(|set| &set.problems);
+            let cause = problems
+                .map(|problem| problem.message.as_str())
+                .next()
+                .unwrap_or("the search has not finished");
+            return Err(fault(
+                format!("cannot list the backups of the volumes: {cause}"),
+                "check that the machines have restic and reach the bucket, and repeat the command",
+            ));
+        }
+        remote.process.sleep(POLL_INTERVAL);
+    }
+}

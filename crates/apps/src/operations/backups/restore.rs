@@ -1,0 +1,362 @@
+//! `app restore`.
+//!
+//! The backup is fetched and verified while the service keeps running. Only then does the service stop, for the time of a rename.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use corediscover_base::count::relative;
+use corediscover_base::size;
+use corediscover_catalog::schedule::overview::Overview;
+use corediscover_catalog::schedule::rows::Presence;
+use corediscover_catalog::volume_backups::{Backup, Report, SetChange, SetName};
+use corediscover_fleet::Machine;
+use corediscover_fleet::commands::session::Session;
+use corediscover_fleet::data::{Destination, Fetch, FetchEvent};
+use corediscover_host::console::{Console, EXIT_SUCCESS};
+use corediscover_host::hint::{self, WithHint as _, fault};
+use corediscover_scheduler::model::guard;
+use corediscover_scheduler::operations::cluster::find_node;
+use corediscover_volumes::fetch::Source;
+
+use super::{refused, select};
+use crate::model::backups::{Item, Moment, Restoration, RestoreOptions, choose, find_set, shown_time};
+use crate::model::pinning::Member;
+use crate::model::rollout::{Order, Rollout};
+use crate::model::snapshot::Snapshot;
+use crate::model::stopping::is_stopped;
+use crate::model::summary::label;
+use crate::operations::connection::not_connected;
+use crate::operations::driver::Driver;
+use crate::operations::relocation::{check_target, moving_order};
+use crate::operations::remote::Remote;
+use crate::operations::ssh::connect;
+use crate::operations::stored_record::StoredRecord;
+use crate::operations::submission::Signed;
+use crate::operations::{Access, Reporter, UNCHANGED, diagnosis};
+
+/// A machine that has just fallen silent is declared dead within this time.
+const VERDICT_WAIT: Duration = Duration::from_secs(40);
+
+/// The command's help describes the arguments with the same names.
+#[derive(Debug, Clone, Default)]
+pub struct RestoreRequest {
+    pub service: String,
+    pub index: u32,
+    pub host: Option<String>,
+    pub moment: Moment,
+    pub into: Option<PathBuf>,
+    pub without_data: bool,
+    pub is_confirmed: bool,
+    pub timeout: Duration,
+}
+
+pub fn restore(
+    access: &Access,
+    application: &str,
+    request: &RestoreRequest,
+    reporter: &mut Reporter<'_>,
+) -> anyhow::Result<u8> {
+    let session = connect(access, reporter.console)?;
+    let restorer = Restorer { session: &session, remote: &Remote::new(&session)?, application, request };
+    match &request.into {
+        Some(directory) => restorer.fill_directory(directory.clone(), reporter),
+        None => restorer.replace_data(Occasion::Command, reporter),
+    }
+    .map(|()| EXIT_SUCCESS)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Occasion {
+    Command,
+    /// The services may lack their images, files and dependencies, so nobody waits for their start.
+    Rebuild,
+}
+
+pub(super) struct Restorer<'a> {
+    pub session: &'a Session<'a>,
+    pub remote: &'a Remote<'a>,
+    pub application: &'a str,
+    pub request: &'a RestoreRequest,
+}
+
+fn describe(set: &SetName, backup: &Backup, report: &Report) -> String {
+    let (age, size) = (relative((backup.time - report.time).min(-1)), size::format(backup.bytes()));
+    let Backup { id, time, revision, .. } = backup;
+    format!("{set}: backup {id} of {} UTC ({age}; revision {revision}, {size})", shown_time(*time))
+}
+
+impl Restorer<'_> {
+    fn machine(&self, overview: &Overview, node: &str) -> anyhow::Result<&Machine> {
+        self.session.machine(overview, node).ok_or_else(|| not_connected(node))
+    }
+
+    fn chosen_node(&self, overview: &Overview) -> anyhow::Result<Option<String>> {
+        self.request.host.as_ref().map(|host| find_node(&self.remote.cluster, overview, host)).transpose()
+    }
+
+    fn fetch(
+        &self,
+        machine: &Machine,
+        (set, backup): (&SetName, &Backup),
+        destination: Destination,
+        console: &mut dyn Console,
+    ) -> anyhow::Result<()> {
+        let source =
+            Source { access: self.remote.backup_access(set)?, set: set.clone(), backup: backup.clone() };
+        let (bar, mut shown, mut skipped) =
+            (console.progress_bar(set.label(), backup.bytes()), 0, Vec::new());
+        let result = machine.fetch(Fetch { source, destination }, &mut |event| match event {
+            FetchEvent::Progress(total) => {
+                bar(total.saturating_sub(shown));
+                shown = shown.max(total);
+            }
+            FetchEvent::Skipped(reason) => skipped.push(reason),
+        });
+        drop(bar);
+        skipped.dedup();
+        for reason in skipped {
+            console.note(&format!("warning: another copy was used instead of the one on {reason}"));
+        }
+        result
+    }
+
+    fn fill_directory(&self, directory: PathBuf, reporter: &mut Reporter<'_>) -> anyhow::Result<()> {
+        let RestoreRequest { service, index, moment, .. } = self.request;
+        let (report, overview, mut notes) =
+            (self.remote.backups()?, self.remote.cluster.overview()?, Vec::new());
+        select(&report, self.application, std::slice::from_ref(service))?;
+        let (name, set) = find_set(&report, self.application, service, *index).ok_or_else(|| {
+            fault(format!("the replica {index} of {service} has no backups"), "check --index")
+        })?;
+        let backup = choose(&report, name, set, moment, &mut notes).map_err(refused)?;
+        for note in &notes {
+            reporter.console.note(note);
+        }
+        let (working, own) = (self.remote.nodes(&overview), set.stored.as_ref().map(|stored| &stored.node));
+        let default = own.filter(|node| working.contains_key(*node)).or(working.keys().next()).cloned();
+        let node = self.chosen_node(&overview)?.or(default).context("no machine is working")?;
+        reporter.console.note(&format!("fetching {}", describe(name, backup, &report)));
+        let line = format!("The backup {} is in {} on {node}.", backup.id, directory.display());
+        self.fetch(
+            self.machine(&overview, &node)?,
+            (name, backup),
+            Destination::Directory(directory),
+            reporter.console,
+        )?;
+        reporter.line(&line);
+        Ok(())
+    }
+
+    pub(super) fn replace_data(&self, occasion: Occasion, reporter: &mut Reporter<'_>) -> anyhow::Result<()> {
+        let remote = self.remote;
+        let (plan, snapshot) = self.prepare(occasion, reporter).context(UNCHANGED)?;
+        let (machine, id) =
+            (self.machine(&snapshot.overview, &plan.to)?, format!("{:016x}", rand::random::<u64>()));
+        let fetched = plan.items.iter().try_for_each(|Item { set, backup, stores, image }| {
+            let destination =
+                Destination::Staging { id: id.clone(), stores: stores.clone(), image: image.clone() };
+            self.fetch(machine, (set, backup), destination, reporter.console)
+        });
+        let stored =
+            fetched.and_then(|()| StoredRecord::read_idle(remote, self.application, reporter.console));
+        let mut stored = stored.inspect_err(|_| drop(machine.discard(&plan.stores()))).context(UNCHANGED)?;
+        let signal = remote.process.defer_signals()?;
+        let result = stored.locked(remote, |stored| {
+            let driver = Driver { remote, stored, interruption: &*signal, reporter };
+            Switch { restorer: self, plan: &plan, planned: &snapshot, machine, id: &id, occasion, driver }
+                .run()
+        });
+        if let Err(error) = &result
+            && signal.is_pending()
+        {
+            reporter.console.note(&hint::report(error));
+        }
+        signal.deliver()?;
+        result?;
+        let names: Vec<&str> = plan.items.iter().map(|item| item.set.as_str()).collect();
+        reporter.line(&format!("Restored {} on {}.", names.join(", "), plan.to));
+        Ok(())
+    }
+
+    /// Makes the plan, shows it, and asks for a confirmation.
+    fn prepare(
+        &self,
+        occasion: Occasion,
+        reporter: &mut Reporter<'_>,
+    ) -> anyhow::Result<(Restoration, Snapshot)> {
+        let (remote, RestoreRequest { service, index, .. }) = (self.remote, self.request);
+        let is_in_doubt =
+            |overview: &Overview| overview.machines.values().any(|one| one.presence == Presence::Unreachable);
+        remote.cluster.poll(VERDICT_WAIT, |overview| !is_in_doubt(overview) || overview.outage)?;
+        let advice =
+            "to restore a removed application, deploy it first. `corediscover app backups` lists its backups";
+        let snapshot = remote.existing(self.application, std::slice::from_ref(service)).hint(advice)?;
+        let found = snapshot.replicas(self.application).find(|(name, description)| {
+            name.service == service
+                && description.rules.pinned
+                && name.replica().is_some_and(|(_, number)| number == *index)
+        });
+        let (name, description) = found.ok_or_else(|| {
+            let advice = format!("only a service with data has backups. If it has no replica, run `corediscover app scale {service}=1`");
+            fault(format!("{service} has no pinned replica with the number {index}"), advice)
+        })?;
+        let named = Member { unit: snapshot.files[&name.unit()].clone(), description: description.clone() };
+        let options = RestoreOptions {
+            node: self.chosen_node(&snapshot.overview)?,
+            moment: self.request.moment.clone(),
+            without_data: self.request.without_data,
+        };
+        let report = remote.backups()?;
+        let plan = Restoration::plan(&snapshot, &report, &named, moving_order(&snapshot, &name), &options)
+            .map_err(refused)?;
+        if plan.is_moving && occasion == Occasion::Command {
+            check_target(remote, &snapshot, &plan.members, &plan.to, reporter.console)?;
+        }
+        plan.notes.iter().for_each(|note| reporter.console.note(note));
+        for Item { set, backup, .. } in &plan.items {
+            reporter.console.note(&format!("restoring {} on {}", describe(set, backup, &report), plan.to));
+        }
+        let question = "The service loses all writes after that time. Its present data is set aside, not deleted. Continue?";
+        if !self.request.is_confirmed && reporter.console.confirm(question) == Some(false) {
+            return Err(fault(
+                "the restore was cancelled",
+                "--at selects another backup, and --into only reads one",
+            ));
+        }
+        Ok((plan, snapshot))
+    }
+}
+
+/// The steps that run with the application's lease.
+struct Switch<'a, 'b, 'c> {
+    restorer: &'a Restorer<'a>,
+    plan: &'a Restoration,
+    /// The state for which the plan was made.
+    planned: &'a Snapshot,
+    machine: &'a Machine,
+    id: &'a str,
+    occasion: Occasion,
+    driver: Driver<'b, 'c>,
+}
+
+impl Switch<'_, '_, '_> {
+    fn run(mut self) -> anyhow::Result<()> {
+        let overview = self.restorer.remote.cluster.overview()?;
+        let (stopped, running): (Vec<String>, Vec<String>) = self
+            .plan
+            .members
+            .iter()
+            .map(|member| member.unit.name.clone())
+            .partition(|unit| is_stopped(&overview, unit));
+        if let Err(error) = self.check_unchanged(&overview).and_then(|()| self.stop_and_activate(&running)) {
+            drop(self.machine.discard(&self.plan.stores()));
+            // If only a part of the data was replaced, the machine's guard keeps the service from starting on it.
+            self.resume(&running)?;
+            return Err(error.context("the restore was not completed"));
+        }
+        self.commit().hint("repeat the command, and then run `corediscover app start`")?;
+        self.resume(&running)?;
+        for unit in stopped {
+            self.driver
+                .reporter
+                .console
+                .note(&format!("note: {} stays stopped; `corediscover app start` starts it", label(&unit)));
+        }
+        let overview = &self.planned.overview;
+        if self.plan.members.iter().any(|member| overview.is_image_lost(&member.description.image.reference))
+        {
+            self.driver
+                .reporter
+                .console
+                .note("note: the service starts once `corediscover deploy` has sent its image again");
+        } else if self.occasion == Occasion::Command {
+            let revision = self.driver.stored.record.revisions.last().cloned();
+            let rollout =
+                Rollout::resume(running.into_iter(), revision.as_ref(), self.restorer.request.timeout);
+            self.drive(rollout).context("the data is restored, but the service is not ready")?;
+        }
+        Ok(())
+    }
+
+    /// The fetch may have taken hours.
+    fn check_unchanged(&self, overview: &Overview) -> anyhow::Result<()> {
+        for Member { unit, .. } in &self.plan.members {
+            let (name, before) = (&unit.name, self.planned.overview.pins.get(&unit.name));
+            let is_same = overview.units.get(name).is_some_and(|view| view.version == unit.version)
+                && overview.transfer_of(name).is_none()
+                && overview.pins.get(name).map(|pin| (&pin.node, pin.problem.is_some()))
+                    == before.map(|pin| (&pin.node, pin.problem.is_some()));
+            if !is_same {
+                let reason = format!(
+                    "{} has been updated or moved meanwhile, or its machine has returned or failed",
+                    label(name)
+                );
+                return Err(fault(
+                    reason,
+                    "check `corediscover app ps`, and repeat the command if you still need it",
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn stop_and_activate(&mut self, running: &[String]) -> anyhow::Result<()> {
+        let revision = self.driver.stored.record.revisions.last().cloned();
+        self.drive(Rollout::suspend(
+            running.iter().cloned(),
+            revision.as_ref(),
+            self.restorer.request.timeout,
+        ))?;
+        for path in self.machine.activate(self.id, &self.plan.stores())? {
+            self.driver
+                .reporter
+                .console
+                .note(&format!("note: the data that {} had before is now in {path}", self.plan.to));
+        }
+        Ok(())
+    }
+
+    fn commit(&mut self) -> anyhow::Result<()> {
+        let (Restorer { remote, application, .. }, plan) = (self.restorer, self.plan);
+        if !plan.abandoned.is_empty() {
+            let reports = self.machine.guard(&guard::Request::Accept { stores: plan.abandoned.clone() })?;
+            for (store, report) in plan.abandoned.iter().zip(reports.unwrap_or_default()) {
+                let result = if report.has_content == Some(true) {
+                    "uses what the machine has"
+                } else {
+                    "starts empty"
+                };
+                self.driver.reporter.console.note(&format!("warning: {store} has no backup, and {result}"));
+            }
+        }
+        remote.cluster.change(plan.pin_changes(application, self.planned))?;
+        for Item { set, stores, .. } in &plan.items {
+            let change = SetChange::Restored {
+                node: plan.to.clone(),
+                earlier: plan.from.clone(),
+                sources: stores.iter().map(|store| store.source().to_owned()).collect(),
+                now: remote.backups()?.time,
+            };
+            remote.change_backups(set, change)?;
+        }
+        Ok(())
+    }
+
+    /// It needs no driver, so that an interrupted command does not leave the service stopped.
+    fn resume(&self, units: &[String]) -> anyhow::Result<()> {
+        let remote = self.restorer.remote;
+        let orders: Vec<Order> = units.iter().cloned().map(Order::Resume).collect();
+        let sent =
+            remote.cluster.overview().and_then(|overview| Signed::default().send(remote, &overview, &orders));
+        sent.context("the service is still stopped").hint("run `corediscover app start`")
+    }
+
+    fn drive(&mut self, mut rollout: Rollout) -> anyhow::Result<()> {
+        let remote = self.restorer.remote;
+        let begin = remote.process.timestamp().as_second();
+        let failure = self.driver.run(&mut rollout, &Signed::default())?;
+        failure.map_or(Ok(()), |failure| Err(diagnosis::explain(remote, &failure, begin)))
+    }
+}
