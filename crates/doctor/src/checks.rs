@@ -103,6 +103,9 @@ pub(crate) fn run(settings: &Installation, facts: &Observations) -> Diagnosis {
     if let Some(report) = &facts.snapshots {
         all.run(upkeep::SNAPSHOTS, |_| Some(upkeep::judge_snapshots(report)));
     }
+    if let Some(report) = &facts.volume_backups {
+        all.run(upkeep::VOLUME_BACKUPS, |_| Some(upkeep::judge_volume_backups(report)));
+    }
     run_network_checks(facts, &mut all);
     run_security_checks(settings, facts, &mut all);
     all

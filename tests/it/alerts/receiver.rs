@@ -39,7 +39,7 @@ impl Receiver {
         let state = receiver.state.clone();
         // An agent that the test kills can leave a request unfinished.
         std::thread::spawn(move || {
-            listener.incoming().flatten().for_each(|stream| drop(serve(&stream, &state)))
+            listener.incoming().flatten().for_each(|stream| drop(serve(&stream, &state)));
         });
         receiver
     }

@@ -15,6 +15,7 @@ use corediscover_catalog::schedule::{Schedule, detail};
 use corediscover_catalog::state::tables::reboot_lock::RebootLock;
 use corediscover_catalog::state::{Catalog, NodeRow, SERF_HEALTH, Status};
 use corediscover_catalog::sync::{GOSSIP_PORT_CHECK, STORAGE_CHECK};
+use corediscover_catalog::volume_backups::VolumeBackups;
 use corediscover_catalog::{federation, reboot};
 
 use super::identity::{stable, with_symptom, words};
@@ -224,6 +225,19 @@ impl<'a> Survey<'a> {
         }
         for alarm in &self.catalog.table::<Backups>().report(self.now).alarms {
             self.add(Kind::Snapshot, &format!("snapshot/{}", stable(&alarm.message)), alarm, Urgency::Normal);
+        }
+        let catalog = self.catalog;
+        for alarm in
+            &catalog.table::<VolumeBackups>().report(catalog.table(), catalog.table(), self.now).alarms
+        {
+            // Backups that have been failing are not repaired by the loss of their machine.
+            let id = match words(&alarm.message).find(|word| word.contains('/')) {
+                Some(set) if !alarm.message.contains("have a problem") => {
+                    with_symptom(&format!("backup/{set}"), &stable(&alarm.message))
+                }
+                _ => format!("backup/{}", stable(&alarm.message)),
+            };
+            self.add(Kind::Backup, &id, alarm, Urgency::Normal);
         }
         let alerts = self.catalog.table::<Alerts>();
         if let Some(alarm) = alerts.heartbeat_alarm(self.now) {

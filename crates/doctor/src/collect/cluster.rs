@@ -69,6 +69,7 @@ pub(crate) struct Agent {
     pub(crate) federation: Option<corediscover_catalog::federation::Report>,
     pub(crate) acme: Option<corediscover_catalog::acme::Report>,
     pub(crate) snapshots: Option<corediscover_catalog::backups::Report>,
+    pub(crate) volume_backups: Option<corediscover_catalog::volume_backups::Report>,
 }
 
 impl Agent {
@@ -164,6 +165,7 @@ async fn read(client: &Client) -> anyhow::Result<Agent> {
         federation: status.federation,
         acme: status.acme,
         snapshots: status.snapshots,
+        volume_backups: status.volume_backups,
         cluster: cluster.as_deref().and_then(|cluster| cluster.parse().ok()),
         role,
         no_replacement: status.no_replacement,

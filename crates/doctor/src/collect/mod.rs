@@ -70,6 +70,7 @@ pub(crate) struct Observations {
     pub(crate) federation: Option<corediscover_catalog::federation::Report>,
     pub(crate) acme: Option<corediscover_catalog::acme::Report>,
     pub(crate) snapshots: Option<corediscover_catalog::backups::Report>,
+    pub(crate) volume_backups: Option<corediscover_catalog::volume_backups::Report>,
     pub(crate) network: Network,
 }
 
@@ -134,6 +135,7 @@ impl Observations {
             federation: agent.as_ref().ok().and_then(|agent| agent.federation.clone()),
             acme: agent.as_ref().ok().and_then(|agent| agent.acme.clone()),
             snapshots: agent.as_ref().ok().and_then(|agent| agent.snapshots.clone()),
+            volume_backups: agent.as_ref().ok().and_then(|agent| agent.volume_backups.clone()),
             agent: agent.into(),
             agent_error,
             certificates: certificates.into(),

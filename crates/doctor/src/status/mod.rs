@@ -16,7 +16,7 @@ use corediscover_base::table::{self, indented};
 use corediscover_catalog::acl::{Level, SecurityMode, SecurityStatus};
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::sync::servers::{TAG_RPC_PORT, TAG_SPARE};
-use corediscover_catalog::{acme, backups};
+use corediscover_catalog::{acme, backups, volume_backups};
 use corediscover_client::Member;
 use corediscover_gossip::TAG_CLUSTER;
 use serde::Serialize;
@@ -75,6 +75,9 @@ pub struct Status {
     /// The state of the alerts, unless the agent is too old for them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub alerts: Option<corediscover_catalog::alerts::Report>,
+    /// The backups of volumes, if there are any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub volume_backups: Option<volume_backups::Report>,
     /// The security mode of the queried agent.
     security: SecurityMode,
     /// The parts of the status that could not be read.
@@ -159,6 +162,7 @@ fn assess(
         federation: None,
         acme: None,
         snapshots: None,
+        volume_backups: None,
         alerts: None,
         security: SecurityMode::Off,
         not_checked: Vec::new(),
@@ -293,6 +297,7 @@ impl Status {
         if let Some(report) = &self.alerts {
             writeln!(text, "{}", alerts::summary(report))?;
         }
+        text.extend(self.volume_backups.as_ref().and_then(upkeep::volume_summary));
         let acls = match self.enforced.default_policy {
             Level::Off => "ACLs are off",
             Level::Allow => "ACLs allow by default",

@@ -15,7 +15,7 @@ use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::{STATE_DIRECTORY, STATE_PATH};
 use corediscover_catalog::sync::servers::TAG_OBSTACLE;
 use corediscover_catalog::sync::{Blocked, GOSSIP_PORT_CHECK, STORAGE_CHECK};
-use corediscover_catalog::{acme, alerts, backups};
+use corediscover_catalog::{acme, alerts, backups, volume_backups};
 use corediscover_client::{Client, ClientError, Member};
 use corediscover_gossip::OtherCluster;
 use serde::Deserialize as _;
@@ -216,6 +216,27 @@ async fn add_upkeep(client: &Client, status: &mut Status, gaps: &mut Vec<Gap>) -
         status.acme = acme.settings.is_on().then_some(acme);
         status.snapshots = snapshots.settings.enabled.then_some(snapshots);
     }
+    add_volume_backups(client, status, gaps).await
+}
+
+/// Adds the report about the backups of volumes, which need the scheduler.
+async fn add_volume_backups(
+    client: &Client,
+    status: &mut Status,
+    gaps: &mut Vec<Gap>,
+) -> Result<(), ClientError> {
+    if status.scheduler.is_none() {
+        return Ok(());
+    }
+    let report = match client.get_json::<volume_backups::Report>(volume_backups::PATH, &[("stale", "")]).await
+    {
+        // Older agents have no such backups.
+        Err(ClientError::Status { code: 404, .. }) => None,
+        found => optional(found, "the backups of volumes", gaps)?,
+    };
+    let alarms = report.iter().flat_map(|report| &report.alarms);
+    status.warnings.extend(alarms.map(|alarm| format!("{}: {}", alarm.message, alarm.cause)));
+    status.volume_backups = report.filter(|report| !report.sets.is_empty());
     Ok(())
 }
 

@@ -1,12 +1,13 @@
-//! Formats the reports about ACME certificates and scheduled snapshots.
+//! Formats the reports about ACME certificates, scheduled snapshots and the backups of volumes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use corediscover_base::count::relative;
+use corediscover_base::count::{counted, relative};
 use corediscover_base::{duration, table};
 use corediscover_catalog::acme::{self, HostName, State};
 use corediscover_catalog::backups::{self, Store};
+use corediscover_catalog::volume_backups;
 
 /// One sentence about the ACME settings.
 pub fn acme_summary(settings: &acme::Settings) -> String {
@@ -59,4 +60,13 @@ pub fn snapshot_summary(report: &backups::Report) -> String {
         "Snapshots every {interval}; newest: {}; {upload}",
         age(report.servers.values().filter_map(newest).max())
     )
+}
+
+/// A line with the most data that the loss of a disk would cost; `None` if no service has `x-backup`.
+pub(crate) fn volume_summary(report: &volume_backups::Report) -> Option<String> {
+    let sets: Vec<_> = report.sets.iter().filter(|(_, set)| set.declared.is_some()).collect();
+    let (time, name) =
+        sets.iter().map(|(name, set)| (report.newest(set).map(|backup| backup.time), name)).min()?;
+    let age = time.map_or("none yet".to_owned(), |time| relative((time - report.time).min(-1)));
+    Some(format!("Backups of {}; least recent: {name}, {age}\n", counted(sets.len(), "service")))
 }

@@ -60,7 +60,7 @@ const FILES: &[File] = files! {
     "text/css; charset=utf-8": "ui.css";
     "image/svg+xml": "icon.svg";
     "text/javascript; charset=utf-8":
-        "acl.js" "acl-explain.js" "acl-fields.js" "acl-form.js" "acl-item.js" "acl-list.js" "apps.js"
+        "acl.js" "acl-explain.js" "acl-fields.js" "acl-form.js" "acl-item.js" "acl-list.js" "apps.js" "backups.js"
         "api.js" "certificates.js" "changes.js" "cluster.js" "datacenters.js" "dialog.js" "dns.js" "dom.js" "editor.js"
         "health.js" "jobs.js" "keys.js" "list.js" "machines.js" "main.js" "overview.js" "routes.js" "search.js"
         "servers.js" "services.js" "sessions.js" "units.js" "values.js" "words.js";

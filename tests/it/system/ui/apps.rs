@@ -103,7 +103,9 @@ fn shows_the_services_of_an_application_and_why_a_deployment_failed() {
         ("app.shop.web@v1-1.service", String::new()),
         (FAILING, "it ran out of memory".to_owned()),
     ]);
-    details.keys().for_each(|name| submit(&machine, name, "launched"));
+    for name in details.keys() {
+        submit(&machine, name, "launched");
+    }
     let texts = [
         "web degraded Image shop/web:1 Replicas 1 of 2 ready Restarts 0 among the ready replicas",
         "failed web@v1-2 on m1 it ran out of memory",
@@ -136,7 +138,9 @@ fn shows_restarts_and_the_runs_of_jobs() {
         ("app.shop.web@v1-3.service", restarted(3, "out of memory")),
         (JOB, report.to_string()),
     ]);
-    details.keys().for_each(|name| submit(&machine, name, "launched"));
+    for name in details.keys() {
+        submit(&machine, name, "launched");
+    }
     let texts = [
         "web healthy Image shop/web:1 Replicas 2 of 2 ready Restarts 4",
         "ready web@v1-3 on m1 it has restarted 3 times (last exit: out of memory)",
@@ -166,5 +170,49 @@ fn shows_restarts_and_the_runs_of_jobs() {
     let times = format!("[...{MAIN}.querySelectorAll('time')].map(time => time.dateTime)");
     assert_eq!(page.value(&times), Ok(json!(["2024-01-01T12:00:00.000Z", "2024-01-02T12:00:00.000Z"])));
     page.assert_accessible("jobs");
+    assert_eq!(page.troubles, [""; 0]);
+}
+
+#[test]
+fn shows_the_age_of_each_backup_and_why_the_next_one_fails() {
+    const DB: &str = "app.shop.db@1.service";
+    let _network = isolate();
+    let machine = started(&["-dev"]);
+    let mut page = page_of(&machine, "applications");
+    assert!(machine.put("/v1/agent/scheduler", &json!({ "Report": empty_report() }).to_string()));
+    let text = "[Service]\nExecStart=/bin/true\n[X-Application]\nBackup=shop_data\nBackupInterval=86400\n";
+    let changes = json!([
+        { "Put": { "Unit": { "Name": DB, "Text": text }, "Desired": "launched" } },
+        { "Unpin": { "Name": DB, "To": "m1" } },
+    ]);
+    assert!(machine.put("/v1/scheduler/changes", &changes.to_string()));
+    submit(&machine, "app-backups.service", "launched");
+    let send = |command: Value| assert!(machine.put("/v1/operator/volume-backups", &command.to_string()));
+    let until_shown = |page: &mut Page, text: &str| {
+        eventually(TIMEOUT, text, || {
+            machine.put("/v1/agent/scheduler", &json!({ "Report": empty_report() }).to_string());
+            let shown = page.value(&format!(r"{MAIN}.innerText.replace(/\s+/g, ' ')")).ok()?;
+            shown.as_str()?.contains(text).then_some(())
+        });
+    };
+    until_shown(&mut page, "Last backup none yet");
+
+    let (time, origin) =
+        (corediscover_host::clock::now() - 7300, json!({ "Node": "m1", "Unit": DB, "Epoch": 0 }));
+    let repository = json!({ "Place": { "Machine": { "Node": "m1", "Disk": "d" } }, "Lineage": "1" });
+    let backup =
+        json!({ "ID": "1", "Time": time, "Copies": [{ "Repository": repository, "Snapshot": "1" }] });
+    send(json!({ "Announce": { "Node": "m1", "Machine": { "Disk": "d" } } }));
+    send(json!({ "Begin": { "Set": "shop/db", "Node": "m1", "Unit": DB, "Password": "p", "Now": time } }));
+    send(
+        json!({ "Change": { "Set": "shop/db", "Change": { "Record": { "Origin": origin, "Backup": backup } } } }),
+    );
+    until_shown(&mut page, "Last backup 2 h ago on m1; 1 backup kept");
+
+    let finish = json!({ "Finish": { "Origin": origin, "Attempt": { "Error": format!("the disk is too full {HOSTILE}") } } });
+    send(json!({ "Change": { "Set": "shop/db", "Change": finish } }));
+    until_shown(&mut page, "the backups of shop/db fail: the disk is too full");
+    page.assert_accessible("backups");
+    assert_eq!(page.value(&format!("{MAIN}.querySelectorAll('img, script').length")), Ok(json!(0)));
     assert_eq!(page.troubles, [""; 0]);
 }

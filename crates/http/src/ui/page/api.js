@@ -191,7 +191,7 @@ const loading = new Set();
  *
  * `load(wait, get)` reads the data. `wait(url)` is a blocking query: from its second call on, it resolves when the data
  * changes. `get(url)` resolves immediately. A browser allows six connections per agent across all its windows, so a load
- * may have at most one `wait`, a view at most two loads, and a hidden page sends no requests. For data without blocking
+ * may have at most one `wait`, a view at most two loads that wait, and a hidden page sends no requests. For data without blocking
  * queries, `every` is the poll interval.
  *
  * All reads are stale reads, so they work without a leader. `connection` reports how old the data is.

@@ -1,6 +1,7 @@
 // The applications view: the services that `corediscover deploy` runs, their health, restarts and jobs, and the recent deployments.
 
 import { connection, follow } from './api.js';
+import { BACKUPS_PATH, BACKUPS_POLL_MS, factOfBackups } from './backups.js';
 import { draw, h } from './dom.js';
 import { byState } from './health.js';
 import { SCHEDULED, factsOfRuns, runsIn, stateOfRuns } from './jobs.js';
@@ -131,7 +132,7 @@ const unreadable = (what, permission, error) => error && h('p', { class: error.s
 
 export function applications(main) {
   // Each source is undefined until its first response, and then `{ data }` or `{ error }`.
-  let scheduler, records;
+  let scheduler, records, backups;
   const body = h('div');
   const shorteners = new Map();
   main.append(h('h1', null, 'Applications'), body);
@@ -150,7 +151,8 @@ export function applications(main) {
     return h('li', { 'data-key': id, class: 'card' },
       h('h3', null, name(id), ' ', state(...healthOf(service, copies))),
       facts([['Image', joined([...new Set(images.filter(Boolean))])], ['Replicas', tally], ['Restarts', restartsOf(replicas)],
-        ...factsOfJob(id, service, revisions, copies), ['Routes', joined(service?.endpoints ?? [])]]),
+        ...factsOfJob(id, service, revisions, copies), factOfBackups(backups?.data, app, id),
+        ['Routes', joined(service?.endpoints ?? [])]]),
       copies?.length > 0 && h('div', null,
         shorteners.get(key)('checks', copies.toSorted((a, b) => byState(a.state[0], b.state[0]) || (b.restarts ?? 0) - (a.restarts ?? 0)), copyItem)));
   }
@@ -181,13 +183,14 @@ export function applications(main) {
     draw(body,
       unreadable('The health of replicas', h('code', null, 'operator:read'), scheduler.error),
       unreadable('Images, routes and deployments', [h('code', null, 'key:read'), ' on ', name(PREFIX)], records.error),
+      !scheduler.error && unreadable('The backups', h('code', null, 'operator:read'), backups?.error),
       // ACLs filter a recursive read instead of denying it, so a missing record is the only sign of them.
       connection.hides && records.data && apps.some(app => !records.data.has(app)) && h('p', { class: 'quiet' },
         'Images, routes and deployments need a token with ', h('code', null, 'key:read'), ' on ', name(PREFIX), '.'),
       apps.length > 0 ? apps.map(section) : empty());
   }
 
-  // The two sources have separate indexes and permissions, so each has its own load, and either may fail alone.
+  // The sources have separate indexes and permissions, so each has its own load, and any of them may fail alone.
   const stops = [
     follow(async wait => Map.groupBy(copiesOf(await wait('/v1/scheduler/state')), copy => copy.app),
       data => { scheduler = { data }; render(); }, { failed: error => { scheduler = { error }; render(); } }),
@@ -196,6 +199,8 @@ export function applications(main) {
       records = { data: new Map(named.filter(([app]) => app && !app.includes('/'))) };
       render();
     }, { failed: error => { records = { error }; render(); } }),
+    follow((_, get) => get(BACKUPS_PATH), data => { backups = { data }; render(); },
+      { every: BACKUPS_POLL_MS, failed: error => { backups = { error }; render(); } }),
   ];
   return () => stops.forEach(stop => stop());
 }
