@@ -53,7 +53,7 @@ SLOW_TOOLS := prometheus:prometheus /usr/sbin/collectd:collectd-core \
   patroni:patroni $(PYTHON)/consul:python3-consul pip:python3-pip $(PYTHON)/pytest:python3-pytest \
   $(PYTHON)/pytest_asyncio:python3-pytest-asyncio $(PYTHON)/pytest_rerunfailures*:python3-pytest-rerunfailures \
   $(PYTHON)/requests:python3-requests $(PYTHON)/aiohttp:python3-aiohttp $(PYTHON)/packaging:python3-packaging
-MATRIX_TOOLS := qemu-system-x86_64:qemu-system-x86 dnsmasq:dnsmasq-base
+MATRIX_TOOLS := qemu-system-x86_64:qemu-system-x86 dnsmasq:dnsmasq-base restic:restic
 FUZZ_TOOLS  := c++:g++
 # All fuzz targets, unless one is selected with `make fuzz TARGET=dns_message`.
 FUZZ_TARGETS = $(or $(TARGET),$(basename $(notdir $(wildcard fuzz/targets/*.rs))))
@@ -221,7 +221,7 @@ test-haproxy: test-tools test-image
 	done; [ -z "$$failed" ] || { echo "error: the tests failed with HAProxy$$failed" >&2; exit 1; }
 
 # Tests other Debian releases, a virtual machine, Podman, Swarm, aarch64 machines, and the files of `make dist`.
-test-systems: $(CLUSTER_NEEDS) system-images dist
+test-systems: $(CLUSTER_NEEDS) system-images stack-images test-clients dist
 	RUST_TEST_THREADS=2 $(PROGRAM_TEST) --test cluster -- --ignored $(TEST_OPTIONS)
 
 # Tests the upgrades from releases 0.1, 0.2 and 0.3. OLD is cleared, because it names the binary of the last release.

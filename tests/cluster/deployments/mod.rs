@@ -2,6 +2,7 @@
 
 mod adoption;
 mod application;
+mod backups;
 mod comparison;
 mod compose;
 mod containers;

@@ -6,9 +6,9 @@ use crate::machines::{Machine, TIMEOUT};
 use crate::wait::until_ok;
 
 /// With this registry in its name, an unintended pull does not leave the machine.
-pub(super) const IMAGE: &str = "localhost/postgres:1";
+pub(in crate::deployments) const IMAGE: &str = "localhost/postgres:1";
 
-pub(super) fn import_image(machine: &Machine) {
+pub(in crate::deployments) fn import_image(machine: &Machine) {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/deployments/postgres/image");
     let tar = Command::new(script).output().unwrap();
     let errors = String::from_utf8_lossy(&tar.stderr);

@@ -1,6 +1,6 @@
 //! PostgreSQL, which release 0.4 has deployed, keeps every acknowledged row through an upgrade and ordinary accidents.
 
-mod database;
+pub(super) mod database;
 
 use self::database::{Database, IMAGE, import_image};
 use super::project::{

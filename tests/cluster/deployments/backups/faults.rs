@@ -1,0 +1,230 @@
+//! Full disks, killed processes and damaged files harm neither the service nor its last good backup.
+
+use super::bank::{self, Bank, DATABASE};
+use super::webhook::Webhook;
+use super::{BY_REQUEST, REPOSITORIES, STAGING, deploy_bank, holders, names};
+use crate::deployments::project::{Project, inspect};
+use crate::deployments::{assert_has, boot, others};
+use crate::host::Host as _;
+use crate::machines::{Machine, Network, TIMEOUT};
+use crate::manual;
+use crate::wait::eventually;
+
+const DATA: &str = "/var/lib/docker/volumes/shop_data/_data";
+/// Prints the state of the database's freezer, with either version of cgroups.
+const FREEZER: &str = r#"id=$(docker inspect -f '{{.Id}}' app.shop.db.1)
+    state=$(find /sys/fs/cgroup/ -path "*$id*" -name freezer.state | grep . || find /sys/fs/cgroup/ -path "*$id*" -name cgroup.freeze)
+    is_frozen() { read -r now <"$state"; [ "$now" = FROZEN ] || [ "$now" = 1 ]; }"#;
+
+struct Scene<'a> {
+    project: Project,
+    webhook: Webhook,
+    home: &'a Machine,
+    others: Vec<&'a Machine>,
+    bank: Bank<'a>,
+}
+
+#[test]
+fn faults_harm_neither_the_service_nor_its_last_backup() {
+    let network = Network::new(128);
+    let machines = boot(&network, [1, 2, 3, 4]);
+    let project = deploy_bank(&machines, BY_REQUEST);
+    let home = project.home("db", &machines);
+    let webhook = Webhook::set(&network, &project);
+    let scene = Scene { project, webhook, home, others: others(&machines, home), bank: Bank(home) };
+    scene.check_and_restore_in_place();
+    scene.replace_a_holder_with_a_full_disk();
+    scene.damage_the_copies();
+    scene.fill_the_staging_disk();
+    scene.interrupt_a_restore();
+    scene.overrun_the_pause();
+    scene.kill_and_stop_captures();
+    scene.restore_a_dump();
+    scene.delete_the_backups();
+}
+
+/// Runs a branch of `case`, which matches the arguments, before each run of restic. Removing `/opt/bin/restic` ends that.
+fn wrap_restic(machine: &Machine, branch: &str) {
+    machine.write(
+        "/opt/bin/restic",
+        format!("#!/bin/sh\ncase \"$*\" in {branch};; esac\nexec /usr/bin/restic \"$@\"\n").as_bytes(),
+    );
+}
+
+impl Scene<'_> {
+    fn machine(&self, name: &str) -> &Machine {
+        self.others.iter().find(|machine| machine.name == name).unwrap()
+    }
+
+    fn check_and_restore_in_place(&self) {
+        let Self { project, home, bank, .. } = self;
+        let (before, backup) = (bank.transfer(), project.back_up());
+        let (after, process) = (bank.transfer(), inspect(home, DATABASE, "State.Pid"));
+        project.back_up();
+        let [check] = manual::lines("Checking a backup");
+        project.run(&check);
+        home.shell("test -s /root/check/shop_data/PG_VERSION && test $(stat -c %u:%a /root/check/shop_data) = 999:700");
+        assert_has(&project.refusal(&check), "/root/check already exists");
+        assert_eq!(inspect(home, DATABASE, "State.Pid"), process);
+
+        assert_has(
+            &project.refusal("corediscover app restore db --at 2001-01-01"),
+            "no backup that is old enough",
+        );
+        project.run(&format!("corediscover app restore db --at {}", backup["id"]));
+        assert_eq!(bank.audit(before), before);
+        // The backups from before a restore stay, so it can be undone.
+        let last = project.backups().into_iter().rfind(|row| row["manual"] == true).unwrap();
+        project.run(&format!("corediscover app restore db --at {}", last["id"]));
+        assert_eq!(bank.audit(after), after);
+    }
+
+    fn replace_a_holder_with_a_full_disk(&self) {
+        let backup = self.project.back_up();
+        let full = self.machine(holders(&backup).first().unwrap());
+        full.shell(&format!(
+            "mount -t tmpfs -o size=100m none {REPOSITORIES} && systemctl restart app-backups"
+        ));
+        assert_eq!(holders(&self.project.back_up()), names(&others(self.others.iter().copied(), full)));
+        full.shell(&format!("umount {REPOSITORIES} && systemctl restart app-backups"));
+    }
+
+    fn damage_the_copies(&self) {
+        let Self { project, bank, webhook, home, .. } = self;
+        let (acknowledged, backup) = (bank.transfer(), project.back_up());
+        let restore = format!("corediscover app restore db --at {}", backup["id"]);
+        let repository = format!("{REPOSITORIES}/{}", backup["copies"][0]["repository"].as_str().unwrap());
+        let damaged = [0, 1].map(|at| self.machine(backup["copies"][at]["machine"].as_str().unwrap()));
+        let damage = format!(
+            "find {repository}/data -type f -size +100k -exec dd if=/dev/zero of={{}} bs=50k seek=1 count=1 \
+             conv=notrunc status=none ';'"
+        );
+        // The holders must not notice the damage before the restores do.
+        for machine in damaged {
+            wrap_restic(machine, "*' check '*|*' forget '*) while [ -e /opt/bin/restic ]; do sleep 1; done");
+        }
+        damaged[0].shell(&damage);
+        let output = project.run(&format!("{restore} --into /root/second 2>&1"));
+        assert_has(&output, &format!("another copy was used instead of the one on {}", damaged[0].name));
+
+        damaged[1].shell(&damage);
+        let process = inspect(home, DATABASE, "State.Pid");
+        assert_has(&project.refusal(&restore), "no copy of the backup");
+        assert_eq!((inspect(home, DATABASE, "State.Pid"), bank.transfers()), (process, acknowledged));
+
+        for machine in damaged {
+            machine.shell(&format!("rm -f {repository}/checked /opt/bin/restic"));
+        }
+        for machine in damaged {
+            assert_has(
+                &webhook
+                    .wait_for(&format!("started the backups of shop/db have a problem on {}", machine.name)),
+                "damaged",
+            );
+        }
+        assert!(project.backups().iter().all(|row| row["id"] != backup["id"]));
+        project.back_up();
+        project.run("corediscover app restore db");
+        bank.audit(acknowledged);
+    }
+
+    fn fill_the_staging_disk(&self) {
+        let Self { project, home, bank, webhook, .. } = self;
+        let last = project.back_up();
+        home.shell(&format!("mount -t tmpfs -o size=1030m none {STAGING}"));
+        assert_has(&project.refusal("corediscover app backup"), "is too full");
+        assert_has(&webhook.wait_for("started the backups of shop/db fail"), "is too full");
+        assert_eq!(project.backups().last().unwrap()["id"], last["id"]);
+        bank.transfer();
+        home.shell(&format!("umount {STAGING}"));
+        project.back_up();
+        webhook.wait_for("resolved the backups of shop/db fail");
+    }
+
+    /// The restore's restic is stopped, so that the command is certainly interrupted in the middle of the fetch.
+    fn interrupt_a_restore(&self) {
+        let Self { project, home, bank, .. } = self;
+        let (acknowledged, process) = (bank.transfer(), inspect(home, DATABASE, "State.Pid"));
+        wrap_restic(home, "*' restore '*) touch /run/fetching; kill -STOP $$");
+        let is_fetching = format!("fleetctl ssh {} test -e /run/fetching", home.name);
+        project.run(&format!(
+            "bash -c 'exec corediscover app restore db' & until {is_fetching}; do sleep 0.2; done; kill -KILL $!; ! wait $!"
+        ));
+        home.shell_until(
+            &format!("! ls -d {DATA}/../.corediscover-move-* && ! pgrep -f 'resti[c].* restore '"),
+            &|_| true,
+        );
+        home.shell("rm /opt/bin/restic");
+        assert_eq!((inspect(home, DATABASE, "State.Pid"), bank.transfers()), (process, acknowledged));
+    }
+
+    fn overrun_the_pause(&self) {
+        let Self { project, bank, home, .. } = self;
+        project.deploy(&bank::compose("{every: 24h, pause: 1ms}"));
+        // A file that has just been changed is read again during the freeze.
+        home.shell(&format!(
+            "head -c 300M /dev/zero >{DATA}/hot; systemd-run --unit=heater sh -c 'while sleep 0.2; do touch {DATA}/hot; done'"
+        ));
+        let count = project.backups().iter().filter(|row| row["manual"] == true).count();
+        assert_has(
+            &project.refusal("corediscover app backup"),
+            "could not be copied within the pause of 1ms",
+        );
+        assert_eq!(project.backups().iter().filter(|row| row["manual"] == true).count(), count);
+        bank.transfer();
+    }
+
+    /// The hot file makes each freeze long enough to be observed.
+    fn kill_and_stop_captures(&self) {
+        let Self { project, bank, home, .. } = self;
+        project.deploy(&bank::compose("{every: 10s, pause: 8s}"));
+        for signal in ["KILL", "STOP"] {
+            home.shell(&format!(
+                "{FREEZER}; until is_frozen; do :; done; kill -{signal} $(systemctl show --value -p MainPID app-backups)"
+            ));
+            // The write succeeds only if systemd has thawed the database.
+            bank.transfer();
+        }
+        let newest = project.backups().last().unwrap()["id"].clone();
+        home.shell("systemctl kill --signal=CONT app-backups");
+        home.shell_until("journalctl -u app-backups", &|log| log.contains("within the pause of 8s"));
+        home.shell(&format!("systemctl stop heater; rm {DATA}/hot"));
+        eventually(TIMEOUT, "the schedule takes the next backup", || {
+            (project.backups().last().unwrap()["id"] != newest).then_some(())
+        });
+    }
+
+    fn restore_a_dump(&self) {
+        let Self { project, bank, .. } = self;
+        project.deploy(&bank::compose("{every: 24h, dump: exit 3, restore: 'true'}"));
+        assert_has(&project.refusal("corediscover app backup"), "the dump command failed");
+        bank.query("ALTER SYSTEM SET wal_keep_size = '1GB'");
+        let documented = manual::block("Large databases", "yaml").replace('\n', "\n    ");
+        project.deploy(&bank::compose(documented.trim_start_matches("x-backup:").trim_end()));
+        let acknowledged = bank.under_load(|| {
+            let acknowledged = bank.transfers();
+            assert_eq!(project.back_up()["pause_milliseconds"], 0);
+            acknowledged
+        });
+        project.run(&format!("corediscover app restore db {}", self.others[0].name));
+        self.others[0].run(&["docker", "exec", DATABASE, "pg_isready"]);
+        bank.audit(acknowledged);
+    }
+
+    fn delete_the_backups(&self) {
+        let project = &self.project;
+        let [delete] = manual::lines("Deleting backups");
+        assert_has(&project.refusal(&delete), "db still has x-backup");
+        assert_has(&project.run("corediscover app rm --volumes 2>&1"), "the backups of shop stay");
+        project.run("corediscover app restore db --into /root/after-removal");
+        assert_has(&project.refusal(&delete), "--yes");
+        project.run(&format!("{delete} --yes"));
+        for machine in self.others.iter().chain([&self.home]) {
+            machine.shell_until(
+                &format!("find {REPOSITORIES} -name config; find {STAGING} -type f 2>/dev/null || true"),
+                &str::is_empty,
+            );
+        }
+        assert_has(&project.refusal("corediscover app backups"), "shop has no backups");
+    }
+}
