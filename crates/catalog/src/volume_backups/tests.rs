@@ -279,7 +279,7 @@ fn commands_and_table_keep_the_format_of_protocol_15() {
             lost: BTreeSet::new(),
             problem: Some("damaged".to_owned()),
         },
-        SetChange::Import { repository: on("m2"), backups: Vec::new() },
+        SetChange::Import { repository: on("m2"), backups: vec![backup(1, "m2")] },
     ];
     let mut commands = Vec::from(changes.map(change));
     commands.splice(1..1, [announce("m1"), begin("m1")]);
