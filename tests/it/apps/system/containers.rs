@@ -211,6 +211,10 @@ fn apply_intended_differences(
     if ["storage", "fixed"].contains(&service) {
         settings.insert("Hostname".to_owned(), format!("{project}-{service}-1").into());
     }
+    // The exit status decides about a scheduled run, so the image's healthcheck is turned off.
+    if service == "nightly" {
+        settings.insert("Healthcheck".to_owned(), json!({"Test": ["NONE"]}));
+    }
     // The proxy opens this port on every machine.
     if service == "proxied" {
         settings.remove("PortBindings").unwrap();
