@@ -53,7 +53,7 @@ SLOW_TOOLS := prometheus:prometheus /usr/sbin/collectd:collectd-core \
   patroni:patroni $(PYTHON)/consul:python3-consul pip:python3-pip $(PYTHON)/pytest:python3-pytest \
   $(PYTHON)/pytest_asyncio:python3-pytest-asyncio $(PYTHON)/pytest_rerunfailures*:python3-pytest-rerunfailures \
   $(PYTHON)/requests:python3-requests $(PYTHON)/aiohttp:python3-aiohttp $(PYTHON)/packaging:python3-packaging
-MATRIX_TOOLS := qemu-system-x86_64:qemu-system-x86 dnsmasq:dnsmasq-base restic:restic
+MATRIX_TOOLS := qemu-system-x86_64:qemu-system-x86 dnsmasq:dnsmasq-base restic:restic mkfs.xfs:xfsprogs mkfs.btrfs:btrfs-progs
 FUZZ_TOOLS  := c++:g++
 # All fuzz targets, unless one is selected with `make fuzz TARGET=dns_message`.
 FUZZ_TARGETS = $(or $(TARGET),$(basename $(notdir $(wildcard fuzz/targets/*.rs))))

@@ -70,7 +70,7 @@ pub(super) struct RestoreArgs {
     service: String,
     /// The machine that gets the data [default: the service's own, or another one if that is lost].
     host: Option<String>,
-    /// A backup's id, an age such as `2h`, or a time in UTC such as `2027-03-05 14:30` [default: the newest backup].
+    /// A backup's id, an age such as `2h` or `3d`, or a day or time in UTC such as `2027-03-05 14:30` [default: the newest backup].
     #[arg(long, value_name = "TIME")]
     at: Option<Moment>,
     /// Only write the backup into this new directory on the machine, and leave the service as it is.
@@ -79,10 +79,10 @@ pub(super) struct RestoreArgs {
     /// Number of the replica.
     #[arg(long, value_name = "NUMBER", default_value_t = 1)]
     index: u32,
-    /// After the loss of a machine, let the volumes that have no backup start empty.
+    /// Restore although a volume is not in the backup. It keeps its content, or starts empty after the loss of its machine.
     #[arg(long)]
     without_data: bool,
-    /// Do not ask for a confirmation.
+    /// Do not ask for a confirmation. Without a terminal, this is required unless the service's machine is lost.
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]

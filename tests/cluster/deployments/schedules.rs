@@ -244,6 +244,13 @@ impl Shop<'_> {
 
     fn job_without_data_needs_its_lease(&self) {
         let home = self.home("report");
+        home.shell("systemctl stop corediscover-scheduler");
+        home.shell_until("systemctl list-units --no-legend 'app.shop.report@*.timer'", &str::is_empty);
+        home.shell("systemctl start corediscover-scheduler");
+        let now = jiff::Timestamp::now();
+        self.project.until("report", |row| row["last_result"] == "succeeded" && has_run_since(row, now));
+
+        let home = self.home("report");
         home.shell("systemctl stop corediscover-agent");
         home.shell_until("systemctl list-units --no-legend 'app.shop.report@*'", &str::is_empty);
         let start = "systemctl start app.shop.report@cron-1.service; systemctl show --value -p ConditionResult app.shop.report@cron-1.service";

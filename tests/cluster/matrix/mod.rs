@@ -9,4 +9,4 @@ mod release_page;
 mod secure_formats;
 mod secure_user_data;
 mod swarm;
-mod virtual_machine;
+pub(crate) mod virtual_machine;

@@ -1,5 +1,6 @@
 //! Each failure is reported once, and so is its end.
 
+use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 use serde_json::json;
 
 use super::receiver::{Receiver, SECRET};
@@ -68,6 +69,20 @@ fn disk_of_a_client_and_alarms_of_the_scheduler_are_reported() {
     assert!(run(&client, 0, "corediscover status").contains(" of m2 is filling up: "));
     run(&client, 0, "corediscover alerts set --disk-percent 100");
     receiver.wait_for("resolved disk/m2/");
+}
+
+#[test]
+fn server_that_returns_as_a_client_ends_its_alert_about_the_quorum() {
+    let server = server(&[]);
+    let receiver = turn_on(&server, "--delay 1s --disk-percent 100");
+    let mut client = Machine::agent("m2", &["-retry-join", &server.address.to_string()]).started();
+    formed(&[&server, &client], 2);
+    client.kill();
+    let outage = include_str!("../../fixtures/alerts-1/alerts-outage.json")
+        .replace(r#""number": 2"#, r#""number": 0"#);
+    write_atomic(&client.data().join("alerts-outage.json"), outage.as_bytes(), MODE_PRIVATE).unwrap();
+    client.start();
+    receiver.wait_for("resolved quorum");
 }
 
 /// Kills the leader and a second server, and starts them again.

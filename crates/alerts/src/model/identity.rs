@@ -25,7 +25,9 @@ pub(super) fn stable(message: &str) -> String {
     let is_quantity = |word: &str| {
         let is_number_or_time =
             word.chars().all(|character| character.is_ascii_digit() || "%:-TZ".contains(character));
+        // Some providers name a machine after its address, as in `192-0-2-1`.
         word.starts_with(|character: char| character.is_ascii_digit())
+            && word.matches('-').count() <= 2
             && (is_number_or_time || duration::parse(word).is_ok())
     };
     let (mut kept, mut follows_quantity) = (Vec::new(), false);
@@ -60,9 +62,12 @@ mod tests {
 
     #[test]
     fn digits_in_names_distinguish_ids() {
-        for [first, second] in
-            [["web@1 on m1", "web@2 on m1"], ["on m1", "on m2"], ["on 10.0.0.1", "on 10.0.0.2"]]
-        {
+        for [first, second] in [
+            ["web@1 on m1", "web@2 on m1"],
+            ["on m1", "on m2"],
+            ["on 10.0.0.1", "on 10.0.0.2"],
+            ["on 10-0-0-1", "on 10-0-0-2"],
+        ] {
             assert_ne!(stable(first), stable(second));
         }
     }

@@ -155,7 +155,13 @@ pub fn of_units(old: &Description, new: &Description) -> Vec<String> {
     let schedule = |version: &Description| {
         version.schedule.as_ref().map_or_else(|| "none".to_owned(), |cron| format!("\"{cron}\""))
     };
+    let backups = match (&old.backup, &new.backup) {
+        (None, Some(_)) => Some("backups off -> on"),
+        (Some(_), None) => Some("backups on -> off"),
+        (old, new) => (old != new).then_some("backup settings"),
+    };
     let lists = [
+        backups.map(str::to_owned),
         compare_sets("routes and ports", [old, new], routes),
         compare_sets("networks", [old, new], |version| version.networks.keys().cloned().collect()),
         compare_sets("names", [old, new], |version| version.names.values().flatten().cloned().collect()),

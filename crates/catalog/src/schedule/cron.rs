@@ -14,7 +14,7 @@ pub const EXPRESSION_BYTES_MAX: usize = 256;
 /// The 29th of February falls on each day of the week within this many years.
 const SEARCHED_YEARS: usize = 40;
 const LEAP_YEAR: i16 = 2000;
-const FORM: &str = "write the minute, hour, day of the month, month and day of the week, as in \"0 3 * * *\"";
+const FORM: &str = "write the minute, hour, day of the month, month and day of the week, as in \"0 3 * * *\", or a name such as @daily";
 const NICKNAMES: [(&str, &str); 7] = [
     ("@hourly", "0 * * * *"),
     ("@daily", "0 0 * * *"),

@@ -13,6 +13,7 @@ use super::{TOLERANCE, UNIT};
 use crate::backups::Backups;
 use crate::schedule::Schedule;
 use crate::schedule::alarms::log_command;
+use crate::schedule::messages::Health;
 use crate::schedule::overview::Alarm;
 use crate::schedule::rows::{Phase, Presence};
 
@@ -24,6 +25,8 @@ pub struct Report {
     pub sets: BTreeMap<SetName, SetReport>,
     /// The places whose repositories can be reached.
     pub available: BTreeSet<Place>,
+    /// The machines that cannot run restic, each with the reason.
+    pub unable: BTreeMap<String, String>,
     /// Whether the snapshots have a bucket that cannot take volumes, because of `--keep-all-uploads`.
     pub has_unusable_bucket: bool,
     pub alarms: Vec<Alarm>,
@@ -61,8 +64,13 @@ impl VolumeBackups {
     pub fn report(&self, schedule: &Schedule, snapshots: &Backups, now: i64) -> Report {
         let access = self.places(schedule, snapshots);
         let machines = access.peers.keys().filter_map(|node| access.place_of(node));
+        let problems = access
+            .peers
+            .iter()
+            .filter_map(|(node, peer)| Some((node.clone(), peer.machine.as_ref()?.problem.clone()?)));
         let mut report = Report {
             time: now,
+            unable: problems.collect(),
             available: machines.chain(access.bucket_place()).collect(),
             has_unusable_bucket: snapshots.settings.upload.is_some() && access.bucket.is_none(),
             ..Report::default()
@@ -122,7 +130,13 @@ impl Check<'_> {
             let fix = "corediscover deploy # on your workstation".to_owned();
             return alarm(&format!("{UNIT} is not started"), fix);
         }
-        let stored = set.stored.as_ref()?;
+        let Some(stored) = &set.stored else {
+            // A machine registers a set as soon as it has the unit, which is before that unit is ready.
+            let units = &self.schedule.machines.get(node)?.report.units;
+            let is_ready = |name: &str| units.get(name).is_some_and(|state| state.health == Health::Ready);
+            return alarm(&format!("{node} has not begun them"), log_command(UNIT, node))
+                .filter(|_| is_ready(unit) && is_ready(UNIT));
+        };
         if let Some(error) = stored.last_attempt.as_ref().and_then(|attempt| attempt.error.as_ref()) {
             return alarm(error, on_workstation(name, "backup"));
         }

@@ -205,8 +205,14 @@ impl VolumeBackups {
                 place: Place::Bucket { url: url.to_owned() },
                 lineage: saved.lineage.clone(),
             });
+            // The first snapshot is older than the first backup, so any machine may have become a holder.
+            let machines = saved.machines.iter().filter(|_| set.backups.is_empty() && !set.is_deleted);
+            let possible = machines.map(|(node, machine)| Repository {
+                place: Place::Machine { node: node.clone(), disk: machine.disk.clone() },
+                lineage: saved.lineage.clone(),
+            });
             let known: Vec<Repository> =
-                set.copies().map(|copy| copy.repository.clone()).chain(bucket).collect();
+                set.copies().map(|copy| copy.repository.clone()).chain(possible).chain(bucket).collect();
             set.unscanned.extend(known);
             (set.last_attempt, set.requests, set.problems) = (None, 0, Vec::new());
             next.sets.insert(name.clone(), Arc::new(set));

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::backups::Backups;
 use crate::schedule::change::{Change, Submission};
-use crate::schedule::messages::Report;
+use crate::schedule::messages::{Health, Report, UnitState};
 use crate::schedule::pins::Pin;
 use crate::schedule::rows::{self, Phase, Presence, SignedUnit, Unit};
 use crate::schedule::{Schedule, ScheduleCommand};
@@ -170,6 +170,22 @@ fn failed_overdue_and_lost_backups_raise_alarms() {
         lost.starts_with("the data of shop/db is lost with m1") && lost.ends_with("no backup can be reached"),
         "{lost}"
     );
+}
+
+#[test]
+fn running_service_whose_backups_never_begin_raises_an_alarm() {
+    let mut cluster = Cluster::new();
+    cluster.table.sets.clear();
+    assert_eq!(cluster.alarms(0), [""; 0]);
+    let ready = |name: &str| (name.to_owned(), UnitState { health: Health::Ready, ..UnitState::default() });
+    Arc::make_mut(&mut cluster.schedule.machines["m1"].report).units = [DB, UNIT].map(ready).into();
+    assert!(cluster.alarms(0)[0].starts_with("the backups of shop/db fail: m1 has not begun them"));
+}
+
+#[test]
+fn rebuild_from_a_snapshot_without_backups_searches_all_machines() {
+    let table = VolumeBackups::default().after_restore(&Cluster::new().table, None, "c2", 20);
+    assert_eq!(table.sets[&name()].unscanned, ["m1", "m2", "m3"].map(on).into());
 }
 
 #[test]

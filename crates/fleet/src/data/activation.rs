@@ -3,12 +3,14 @@
 //! Earlier data never enters a staging directory, so it cannot be discarded. After a crash, the next attempt sets
 //! aside whatever it finds in place.
 
+use std::ffi::OsStr;
 use std::fs::{self, File, Metadata};
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
+use corediscover_scheduler::guard::STAMP_ATTRIBUTE;
 use rustix::fs::XattrFlags;
 
 use super::archive::DATA;
@@ -49,7 +51,9 @@ pub(super) fn move_aside(location: &Location, id: &str) -> Result<Option<PathBuf
     let data = directory.join(DATA);
     if location.is_mount_point() {
         fs::create_dir(&data)?;
-        move_contents(path, &data)?;
+        move_contents(path, &data).with_context(|| {
+            format!("a part of the earlier data may be in {}", aside.join(DATA).display())
+        })?;
     } else {
         fs::rename(path, &data)?;
     }
@@ -78,10 +82,17 @@ fn move_contents(from: &Path, to: &Path) -> io::Result<Metadata> {
     for name in tree::attributes(to)?.keys() {
         rustix::fs::fremovexattr(&directory, name)?;
     }
-    for (name, value) in tree::attributes(from)? {
-        rustix::fs::fsetxattr(&directory, name, &value, XattrFlags::empty())?;
+    let attributes = tree::attributes(from)?;
+    for (name, value) in &attributes {
+        rustix::fs::fsetxattr(&directory, name, value, XattrFlags::empty())?;
     }
     directory.set_permissions(metadata.permissions())?;
+    // Without the stamp, the guard lets no service start on the entries that a failure leaves behind.
+    if attributes.contains_key(OsStr::new(STAMP_ATTRIBUTE)) {
+        let source = File::open(from)?;
+        rustix::fs::fremovexattr(&source, STAMP_ATTRIBUTE)?;
+        source.sync_all()?;
+    }
     for name in tree::names(from)?.iter().filter(|name| tree::is_data(from, name)) {
         fs::rename(from.join(name), to.join(name))?;
     }

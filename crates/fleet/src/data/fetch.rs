@@ -47,6 +47,8 @@ pub enum FetchEvent {
     Progress(u64),
     /// The reason why a copy could not be used.
     Skipped(String),
+    /// A directory above the data was missing. On the old machine, it may have been a disk.
+    Created(String),
 }
 
 impl Machine {
@@ -194,6 +196,9 @@ fn create(store: &Store) -> Result<Location> {
     }
     let location = Location::of(store)?;
     let parent = location.work_directory();
-    fs::create_dir_all(parent).with_context(|| format!("cannot create {}", parent.display()))?;
+    if !parent.exists() {
+        fs::create_dir_all(parent).with_context(|| format!("cannot create {}", parent.display()))?;
+        print(&FetchEvent::Created(parent.display().to_string()))?;
+    }
     Ok(location)
 }

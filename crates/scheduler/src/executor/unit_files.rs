@@ -143,7 +143,12 @@ fn install(assignment: &Assignment) -> anyhow::Result<()> {
         write_atomic(&path, text.as_bytes(), MODE_PUBLIC)?;
     }
     if let Some((timer, cron)) = timer_of(name).zip(schedule_of(name, text)) {
-        write_atomic(&Path::new(DIRECTORY).join(timer), timer_text(&cron).as_bytes(), MODE_PUBLIC)?;
+        let mut text = timer_text(&cron);
+        // A timer that outlives the executor would start it again, through the `BindsTo=` of its service.
+        if is_exclusive(&assignment.unit) {
+            text += &format!("\n[Unit]\nBindsTo={SCHEDULER}\nAfter={SCHEDULER}\n");
+        }
+        write_atomic(&Path::new(DIRECTORY).join(timer), text.as_bytes(), MODE_PUBLIC)?;
     }
     tracing::info!(version, "installed {name}");
     if Path::new(LOADED).join(name).exists() {

@@ -17,7 +17,7 @@ use crate::model::guard::{Disk, Found, Stamp};
 use crate::model::unit_data::Store;
 
 /// Only processes with `CAP_SYS_ADMIN` see attributes in this namespace. The value is `ID GENERATION`.
-const ATTRIBUTE: &str = "trusted.corediscover.data";
+pub const STAMP_ATTRIBUTE: &str = "trusted.corediscover.data";
 const STAMP_BYTES_MAX: usize = 128;
 
 #[derive(Clone)]
@@ -120,7 +120,7 @@ pub fn unmounted_disk(path: &Path) -> anyhow::Result<Option<String>> {
 
 fn read_stamp(path: &Path) -> anyhow::Result<Option<Stamp>> {
     let mut value = [0_u8; STAMP_BYTES_MAX];
-    let length = match rustix::fs::getxattr(path, ATTRIBUTE, &mut value[..]) {
+    let length = match rustix::fs::getxattr(path, STAMP_ATTRIBUTE, &mut value[..]) {
         Err(Errno::NODATA | Errno::NOTSUP | Errno::RANGE) => return Ok(None),
         result => result.with_context(|| format!("cannot read the attributes of {}", path.display()))?,
     };
@@ -176,7 +176,7 @@ impl Disk for MachineDisk {
             result => result.with_context(failure)?,
         };
         let value = format!("{} {}", stamp.id, stamp.generation);
-        match rustix::fs::fsetxattr(&directory, ATTRIBUTE, value.as_bytes(), XattrFlags::empty()) {
+        match rustix::fs::fsetxattr(&directory, STAMP_ATTRIBUTE, value.as_bytes(), XattrFlags::empty()) {
             Err(Errno::NOTSUP | Errno::PERM | Errno::ACCESS | Errno::ROFS) => return Ok(false),
             result => result.with_context(failure)?,
         }

@@ -15,7 +15,7 @@ use corediscover_host::hint::fault;
 use corediscover_host::versioned::Format;
 
 use self::disk::MachineDisk;
-pub use self::disk::unmounted_disk;
+pub use self::disk::{STAMP_ATTRIBUTE, unmounted_disk};
 pub use self::holder::HOLDER;
 use crate::model::guard::{CopyReport, Disk as _, GuardedStores, Records, Request, Stamp};
 use crate::model::run_status::Obstacle;

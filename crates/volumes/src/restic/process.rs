@@ -29,7 +29,7 @@ const LINES_KEPT: usize = 30;
 /// Receives the number of bytes that the process has written. An error ends the process.
 pub(crate) type Progress<'a> = &'a mut dyn FnMut(u64) -> anyhow::Result<()>;
 
-/// restic has exited by itself with an error.
+/// restic has exited by itself with an error, or has reported a pack that is missing or truncated.
 #[derive(Debug, thiserror::Error)]
 #[error("restic failed: {}", self.summary())]
 pub(crate) struct Failure {
@@ -61,8 +61,13 @@ impl Failure {
             "ciphertext verification failed",
             "invalid data returned",
             "wrong password or no key found",
+            "config file has zero size",
+            "Fatal: Unmarshal",
         ];
         Self::mentions(error, &phrases)
+            || error
+                .downcast_ref::<Self>()
+                .is_some_and(|failure| failure.lines.iter().any(|line| is_lost_pack(line)))
     }
 
     /// The first line usually has the cause, and the fatal one the consequence.
@@ -75,11 +80,18 @@ impl Failure {
     }
 }
 
+/// A check prints these lines first. Version 0.14 then tries to read each of the packs for a minute.
+fn is_lost_pack(line: &str) -> bool {
+    line.starts_with("pack ")
+        && (line.ends_with(": does not exist") || line.contains(": unexpected file size"))
+}
+
 #[derive(Default)]
 struct Errors {
     lines: VecDeque<String>,
     retries: VecDeque<Instant>,
     is_refused: bool,
+    lost_pack: Option<String>,
 }
 
 /// Returns the standard output.
@@ -112,6 +124,9 @@ fn collect(stderr: impl Read, errors: &Mutex<Errors>) {
             errors.retries.push_back(Instant::now());
             errors.is_refused |= REFUSALS.iter().any(|status| line.contains(status));
         }
+        if is_lost_pack(&line) {
+            errors.lost_pack = Some(line.clone());
+        }
         if errors.lines.len() >= LINES_KEPT {
             errors.lines.remove(1);
         }
@@ -138,6 +153,9 @@ fn watch(child: &mut Child, errors: &Mutex<Errors>, progress: Progress<'_>) -> a
         }
         progress(counter("wchar:").unwrap_or_default())?;
         let mut errors = errors.lock();
+        if let Some(line) = errors.lost_pack.take() {
+            bail!(Failure { lines: vec![line] });
+        }
         errors.retries.retain(|time| time.elapsed() < RETRY_WINDOW);
         let is_lasting = errors
             .retries

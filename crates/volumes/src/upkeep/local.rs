@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, anyhow};
 use corediscover_catalog::volume_backups::{Access, Place, Repository, SetChange, SetName};
 use corediscover_host::web;
 
@@ -98,6 +98,9 @@ impl Local<'_> {
         // No new backup could replace one that a check gives up. A restore verifies what it reads in any case.
         if !self.access.peers.contains_key(&subject.set.node) {
             return Ok(());
+        }
+        if !path.join("config").try_exists()? {
+            return self.set_aside(&anyhow!("its file `config` is missing"));
         }
         let restic = self.restic()?;
         // A prune that was killed has left a lock that refuses all uploads.

@@ -3,7 +3,8 @@
 use super::bank::{self, Bank, DATABASE};
 use super::webhook::Webhook;
 use super::{BY_REQUEST, REPOSITORIES, STAGING, deploy_bank, holders, names};
-use crate::deployments::project::{Project, inspect};
+use crate::deployments::postgres::database::IMAGE;
+use crate::deployments::project::{Project, add_disk, inspect};
 use crate::deployments::{assert_has, boot, others};
 use crate::host::Host as _;
 use crate::machines::{Machine, Network, TIMEOUT};
@@ -12,7 +13,7 @@ use crate::wait::eventually;
 
 const DATA: &str = "/var/lib/docker/volumes/shop_data/_data";
 /// Prints the state of the database's freezer, with either version of cgroups.
-const FREEZER: &str = r#"id=$(docker inspect -f '{{.Id}}' app.shop.db.1)
+pub(super) const FREEZER: &str = r#"id=$(docker inspect -f '{{.Id}}' app.shop.db.1)
     state=$(find /sys/fs/cgroup/ -path "*$id*" -name freezer.state | grep . || find /sys/fs/cgroup/ -path "*$id*" -name cgroup.freeze)
     is_frozen() { read -r now <"$state"; [ "$now" = FROZEN ] || [ "$now" = 1 ]; }"#;
 
@@ -40,6 +41,7 @@ fn faults_harm_neither_the_service_nor_its_last_backup() {
     scene.overrun_the_pause();
     scene.kill_and_stop_captures();
     scene.restore_a_dump();
+    scene.fail_to_empty_a_mount_point();
     scene.delete_the_backups();
 }
 
@@ -71,11 +73,12 @@ impl Scene<'_> {
             &project.refusal("corediscover app restore db --at 2001-01-01"),
             "no backup that is old enough",
         );
-        project.run(&format!("corediscover app restore db --at {}", backup["id"]));
+        assert_has(&project.refusal("corediscover app restore db"), "pass --yes");
+        project.run(&format!("corediscover app restore -y db --at {}", backup["id"]));
         assert_eq!(bank.audit(before), before);
         // The backups from before a restore stay, so it can be undone.
         let last = project.backups().into_iter().rfind(|row| row["manual"] == true).unwrap();
-        project.run(&format!("corediscover app restore db --at {}", last["id"]));
+        project.run(&format!("corediscover app restore -y db --at {}", last["id"]));
         assert_eq!(bank.audit(after), after);
     }
 
@@ -92,7 +95,7 @@ impl Scene<'_> {
     fn damage_the_copies(&self) {
         let Self { project, bank, webhook, home, .. } = self;
         let (acknowledged, backup) = (bank.transfer(), project.back_up());
-        let restore = format!("corediscover app restore db --at {}", backup["id"]);
+        let restore = format!("corediscover app restore -y db --at {}", backup["id"]);
         let repository = format!("{REPOSITORIES}/{}", backup["copies"][0]["repository"].as_str().unwrap());
         let damaged = [0, 1].map(|at| self.machine(backup["copies"][at]["machine"].as_str().unwrap()));
         let damage = format!(
@@ -107,7 +110,8 @@ impl Scene<'_> {
         let output = project.run(&format!("{restore} --into /root/second 2>&1"));
         assert_has(&output, &format!("another copy was used instead of the one on {}", damaged[0].name));
 
-        damaged[1].shell(&damage);
+        // A file system check leaves such a repository behind.
+        damaged[1].shell(&format!("find {repository}/data -type f -delete"));
         let process = inspect(home, DATABASE, "State.Pid");
         assert_has(&project.refusal(&restore), "no copy of the backup");
         assert_eq!((inspect(home, DATABASE, "State.Pid"), bank.transfers()), (process, acknowledged));
@@ -124,7 +128,7 @@ impl Scene<'_> {
         }
         assert!(project.backups().iter().all(|row| row["id"] != backup["id"]));
         project.back_up();
-        project.run("corediscover app restore db");
+        project.run("corediscover app restore -y db");
         bank.audit(acknowledged);
     }
 
@@ -148,7 +152,7 @@ impl Scene<'_> {
         wrap_restic(home, "*' restore '*) touch /run/fetching; kill -STOP $$");
         let is_fetching = format!("fleetctl ssh {} test -e /run/fetching", home.name);
         project.run(&format!(
-            "bash -c 'exec corediscover app restore db' & until {is_fetching}; do sleep 0.2; done; kill -KILL $!; ! wait $!"
+            "bash -c 'exec corediscover app restore -y db' & until {is_fetching}; do sleep 0.2; done; kill -KILL $!; ! wait $!"
         ));
         home.shell_until(
             &format!("! ls -d {DATA}/../.corediscover-move-* && ! pgrep -f 'resti[c].* restore '"),
@@ -206,9 +210,40 @@ impl Scene<'_> {
             assert_eq!(project.back_up()["pause_milliseconds"], 0);
             acknowledged
         });
-        project.run(&format!("corediscover app restore db {}", self.others[0].name));
+        project.run(&format!("corediscover app restore -y db {}", self.others[0].name));
         self.others[0].run(&["docker", "exec", DATABASE, "pg_isready"]);
         bank.audit(acknowledged);
+    }
+
+    /// An immutable file stops the restore after it has set some of the files aside.
+    fn fail_to_empty_a_mount_point(&self) {
+        let Self { project, home, .. } = self;
+        add_disk(home, "/mnt/files");
+        project.workstation.write(
+            "files.yaml",
+            &format!(
+                "name: files
+services:
+  store:
+    image: {IMAGE}
+    init: true
+    command: [sleep, 1d]
+    volumes: ['/mnt/files:/data']
+    deploy: {{placement: {{constraints: [node.hostname == {}]}}}}
+    x-backup: {BY_REQUEST}
+",
+                home.name
+            ),
+        );
+        home.shell("cd /mnt/files && echo 1 >a && echo 2 >z");
+        project.run("corediscover deploy -f files.yaml && corediscover app -p files backup");
+        home.shell("chattr +i /mnt/files/z");
+        let error = project.refusal("corediscover app -p files restore -y store");
+        home.shell("chattr -i /mnt/files/z");
+        assert_has(&error, "a part of the earlier data may be in /mnt/files/.corediscover-old-");
+        home.shell_until("corediscover status", &|status| status.contains("is not the data with which"));
+        project.run("corediscover app -p files restore -y store");
+        assert_eq!(home.shell("cat /mnt/files/a /mnt/files/z"), "1\n2");
     }
 
     fn delete_the_backups(&self) {
@@ -221,7 +256,9 @@ impl Scene<'_> {
         project.run(&format!("{delete} --yes"));
         for machine in self.others.iter().chain([&self.home]) {
             machine.shell_until(
-                &format!("find {REPOSITORIES} -name config; find {STAGING} -type f 2>/dev/null || true"),
+                &format!(
+                    "find {REPOSITORIES} -path '*/shop/*/config'; find {STAGING} -type f 2>/dev/null || true"
+                ),
                 &str::is_empty,
             );
         }

@@ -63,7 +63,7 @@ fn database_under_scattered_writes_is_backed_up_and_restored() {
         ));
     }
     let begin = Instant::now();
-    project.run(&format!("corediscover app restore db {}", holder.name));
+    project.run(&format!("corediscover app restore -y db {}", holder.name));
     lines.push(format!("restore: {:.0} s", begin.elapsed().as_secs_f64()));
     bank.audit(acknowledged);
     writeln!(std::io::stderr(), "{}", lines.join("\n")).unwrap();

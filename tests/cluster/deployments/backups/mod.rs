@@ -5,6 +5,7 @@ mod engines;
 mod faults;
 mod figures;
 mod rebuild;
+mod virtual_machine;
 mod webhook;
 
 use std::collections::BTreeSet;

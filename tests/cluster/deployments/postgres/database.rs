@@ -8,13 +8,20 @@ use crate::wait::until_ok;
 /// With this registry in its name, an unintended pull does not leave the machine.
 pub(in crate::deployments) const IMAGE: &str = "localhost/postgres:1";
 
+/// The Dockerfile instructions of the image.
+pub(in crate::deployments) const SETTINGS: [&str; 2] =
+    ["ENV PGDATA=/data PGHOST=/tmp PGUSER=postgres", r#"CMD ["/entrypoint"]"#];
+
 pub(in crate::deployments) fn import_image(machine: &Machine) {
+    machine.image(IMAGE, &archive(), &SETTINGS);
+}
+
+pub(in crate::deployments) fn archive() -> Vec<u8> {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/deployments/postgres/image");
     let tar = Command::new(script).output().unwrap();
     let errors = String::from_utf8_lossy(&tar.stderr);
     assert!(tar.status.success(), "{errors}\n`make postgres` installs PostgreSQL");
-    let changes = ["ENV PGDATA=/data PGHOST=/tmp PGUSER=postgres", r#"CMD ["/entrypoint"]"#];
-    machine.image(IMAGE, &tar.stdout, &changes);
+    tar.stdout
 }
 
 /// A service of the application `shop`.

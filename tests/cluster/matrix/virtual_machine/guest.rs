@@ -39,7 +39,7 @@ const DIAGNOSTICS: &str = "systemctl --failed; systemctl list-jobs; cloud-init s
     journalctl --no-pager -o short-monotonic -u 'corediscover-*' -n 40";
 
 /// A running virtual machine. Its disk is unchanged afterwards, because QEMU writes to a temporary file.
-pub(super) struct VirtualMachine {
+pub(crate) struct VirtualMachine {
     qemu: Mutex<Process>,
     /// Contains the SSH key and the socket of the shared connection.
     ssh_dir: TempDir,
@@ -48,6 +48,11 @@ pub(super) struct VirtualMachine {
 impl VirtualMachine {
     /// Boots the machine with an additional kernel parameter, and waits until all units have started.
     pub(super) fn boot(parameter: &str) -> Self {
+        Self::boot_with_disks(parameter, &[])
+    }
+
+    /// The files in `disks` become `/dev/vdb`, `/dev/vdc` and so on.
+    pub(crate) fn boot_with_disks(parameter: &str, disks: &[&Path]) -> Self {
         let files = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/vm");
         assert!(files.join("stamp").exists(), "target/vm is missing: tests/cluster/vm/build creates it");
         let ssh_dir = tempfile::tempdir().unwrap();
@@ -59,6 +64,9 @@ impl VirtualMachine {
         arguments.extend(["-nodefaults", "-display", "none", "-serial", "stdio"]);
         arguments.extend(["-kernel", "kernel", "-initrd", "initrd", "-append", &parameters]);
         arguments.extend(["-drive", "file=disk,format=raw,if=virtio,snapshot=on"]);
+        let drives: Vec<String> =
+            disks.iter().map(|disk| format!("file={},format=raw,if=virtio", disk.display())).collect();
+        arguments.extend(drives.iter().flat_map(|drive| ["-drive", drive]));
         arguments.extend(["-nic", &nic, "-device", "virtio-rng-pci"]);
         let qemu = Mutex::new(Process::start("qemu-system-x86_64", &arguments, &files));
         let vm = Self { qemu, ssh_dir };

@@ -2,8 +2,8 @@
 //! user-data from `serve-provision`.
 
 mod container_network;
-mod guest;
-mod network;
+pub(crate) mod guest;
+pub(crate) mod network;
 
 use super::job::main_job;
 use crate::host::Host as _;

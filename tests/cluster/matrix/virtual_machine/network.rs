@@ -11,21 +11,21 @@ use tempfile::NamedTempFile;
 use crate::machines::{Machine, Network};
 
 /// The address of the test's servers.
-pub(super) const GATEWAY: &str = "10.77.0.1";
+pub(crate) const GATEWAY: &str = "10.77.0.1";
 /// The only name in the network's DNS besides the machine's own. It resolves to [`GATEWAY`].
 pub(super) const INTRANET: &str = "intranet.example";
 /// The device to which QEMU connects the machine.
 pub(super) const TAP: &str = "tap0";
 /// The DHCP server assigns [`ADDRESS`] and [`NAME`] to this MAC address.
 pub(super) const MAC: &str = "52:54:00:77:00:03";
-pub(super) const ADDRESS: &str = "10.77.0.3";
-pub(super) const NAME: &str = "vm-1";
+pub(crate) const ADDRESS: &str = "10.77.0.3";
+pub(crate) const NAME: &str = "vm-1";
 /// Number of lines printed from each process's log when a test fails.
 const LOG_LINES_SHOWN: usize = 40;
 
 /// Runs `test` on a thread in a new network namespace. The threads and processes that `test` starts inherit
 /// the namespace, and the kernel removes it when the last of them has ended.
-pub(super) fn isolated(test: fn()) {
+pub(crate) fn isolated(test: fn()) {
     let thread = std::thread::spawn(move || {
         unshare(CloneFlags::CLONE_NEWNET).expect("this test creates a network namespace: run it as root");
         ip(&["link", "set", "lo", "up"]);
@@ -56,7 +56,7 @@ pub(super) fn isolated(test: fn()) {
 
 /// Moves a running machine from its Docker network to the namespace of [`isolated`], which then routes between it
 /// and the virtual machine. The machine keeps its address, and must not reboot.
-pub(super) fn attach(machine: &Machine, network: &Network) {
+pub(crate) fn attach(machine: &Machine, network: &Network) {
     // The device exists only in that namespace, so the host's own network is never changed.
     ip(&["link", "show", TAP]);
     let (process, router) = (machine.unplug(network), network.host());
@@ -77,7 +77,7 @@ fn ip(arguments: &[&str]) {
 }
 
 /// A background process. It is killed on drop, and the end of its log is printed if the test has failed.
-pub(super) struct Process {
+pub(crate) struct Process {
     program: &'static str,
     child: Child,
     log: NamedTempFile,
@@ -85,7 +85,7 @@ pub(super) struct Process {
 
 impl Process {
     /// Starts `program` in the working directory `dir`.
-    pub(super) fn start(program: &'static str, arguments: &[&str], dir: &Path) -> Self {
+    pub(crate) fn start(program: &'static str, arguments: &[&str], dir: &Path) -> Self {
         let log = NamedTempFile::new().unwrap();
         let output: File = log.reopen().unwrap();
         // With `--pdeathsig`, the process also ends if the test is killed.

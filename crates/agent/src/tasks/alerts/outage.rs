@@ -13,9 +13,9 @@ use corediscover_catalog::alerts::Settings;
 use corediscover_host::files::{self, MODE_PRIVATE};
 use corediscover_host::versioned::Format;
 use corediscover_host::{clock, runtime};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
-use super::{AlertTask, Pace};
+use super::{AlertTask, Pace, WRITE_RETRY};
 
 const FILE: &str = "alerts-outage.json";
 const FORMAT: Format = Format::new(1);
@@ -57,6 +57,7 @@ impl AlertTask {
         loop {
             if self.table().active().is_none() {
                 (failing, working_since) = (None, None);
+                self.end_as_client(&mut outage).await;
             }
             let settings = self.wait_for(|table| table.active().cloned()).await;
             let (obstacle, before) = (self.obstacle().await, outage.clone());
@@ -85,6 +86,18 @@ impl AlertTask {
                 self.store_outage(outage.clone()).await;
             }
             self.pause(Pace::of(&settings).survey(), self.table().revision).await;
+        }
+    }
+
+    /// A server that was cut off and replaced returns as a client, and no other agent knows of its alert.
+    async fn end_as_client(&self, outage: &mut Option<Outage>) {
+        let Some(sent) = outage.as_ref().filter(|outage| outage.is_sent) else { return };
+        while self.table().active().is_none() {
+            if self.write(sent.end(clock::now())).await {
+                *outage = None;
+                return self.store_outage(None).await;
+            }
+            sleep(WRITE_RETRY).await;
         }
     }
 

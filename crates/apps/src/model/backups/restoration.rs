@@ -11,7 +11,7 @@ use corediscover_scheduler::model::relocation::{Layout, NamedData};
 use corediscover_scheduler::model::unit_data::Store;
 use corediscover_volumes::model::DUMP_PART;
 
-use super::choice::{Moment, choose, find_set};
+use super::choice::{Moment, check_unambiguous, choose, find_set};
 use super::{Refusal, refuse};
 use crate::model::enumerate;
 use crate::model::pinning::Member;
@@ -41,6 +41,8 @@ pub struct Item {
 pub struct Restoration {
     pub from: String,
     pub to: String,
+    /// Whether the machine `from` or its disk is gone.
+    pub is_lost: bool,
     /// Whether the replicas get new pins. That includes a machine that was wiped and has kept its name.
     pub is_moving: bool,
     pub items: Vec<Item>,
@@ -78,6 +80,7 @@ impl Restoration {
         let mut plan = Self {
             from: pin.node.clone(),
             to: options.node.clone().unwrap_or_else(|| pin.node.clone()),
+            is_lost,
             is_moving: is_lost || options.node.as_ref().is_some_and(|node| *node != pin.node),
             items: Vec::new(),
             members: group,
@@ -89,6 +92,9 @@ impl Restoration {
             let advice = "`x-backup: true` in the Compose file turns them on, and `corediscover app backups` lists them";
             return refuse("the service has no backups", advice);
         };
+        if !is_lost && options.moment == Moment::Newest {
+            check_unambiguous(report, &first.set, &first.backup)?;
+        }
         let moment = if let Moment::Id(_) = options.moment {
             Moment::Time(first.backup.time)
         } else {
@@ -102,9 +108,10 @@ impl Restoration {
             }
         }
         if plan.is_moving {
-            plan.find_abandoned(is_lost, options.without_data)?;
-            plan.choose_target(snapshot, options.node.as_ref())?;
+            plan.find_abandoned(options.without_data)?;
+            plan.choose_target(snapshot, report, options.node.as_ref())?;
         } else {
+            plan.check_complete(report, options.without_data)?;
             let restored = plan.stores();
             let uses_them = |member: &Member| {
                 stores_of(member).iter().any(|own| restored.iter().any(|one| one.overlaps(own)))
@@ -187,7 +194,7 @@ impl Restoration {
         }))
     }
 
-    fn find_abandoned(&mut self, is_lost: bool, is_allowed: bool) -> Result<(), Refusal> {
+    fn find_abandoned(&mut self, is_allowed: bool) -> Result<(), Refusal> {
         let data = |member: &Member| {
             let written = written_by(member);
             stores_of(member)
@@ -196,11 +203,11 @@ impl Restoration {
         };
         let all: BTreeSet<Store> = self.members.iter().flat_map(data).collect();
         self.abandoned = all.into_iter().filter(|store| !self.restores(store)).collect();
-        if self.abandoned.is_empty() || (is_lost && is_allowed) {
+        if self.abandoned.is_empty() || (self.is_lost && is_allowed) {
             return Ok(());
         }
         let stores = self.abandoned.iter().map(Store::to_string).collect::<Vec<_>>().join(", ");
-        if is_lost {
+        if self.is_lost {
             let advice = "add --without-data to start with whatever the new machine has in their place";
             return refuse(format!("the service needs data that has no backup: {stores}"), advice);
         }
@@ -213,7 +220,26 @@ impl Restoration {
         )
     }
 
-    fn choose_target(&mut self, snapshot: &Snapshot, chosen: Option<&String>) -> Result<(), Refusal> {
+    /// A service whose volumes are from different times may not notice that.
+    fn check_complete(&self, report: &Report, is_allowed: bool) -> Result<(), Refusal> {
+        let declared = self.items.iter().filter_map(|item| report.sets.get(&item.set)?.declared.as_ref());
+        let is_left = |source: &&String| Store::of_source(source).is_some_and(|store| !self.restores(&store));
+        let left = enumerate(declared.flat_map(|set| &set.policy.sources).filter(is_left));
+        if left.is_empty() || is_allowed {
+            return Ok(());
+        }
+        refuse(
+            format!("the backup does not have {left}, which would keep the present content"),
+            "choose a later backup, or add --without-data to restore only the rest",
+        )
+    }
+
+    fn choose_target(
+        &mut self,
+        snapshot: &Snapshot,
+        report: &Report,
+        chosen: Option<&String>,
+    ) -> Result<(), Refusal> {
         let overview = &snapshot.overview;
         let mut nodes: Vec<&String> = match chosen {
             Some(node) => vec![node],
@@ -230,7 +256,8 @@ impl Restoration {
         });
         let mut reasons = Vec::new();
         for node in nodes {
-            let Some(reason) = self.objection(snapshot, node) else {
+            let Some(reason) = report.unable.get(node).cloned().or_else(|| self.objection(snapshot, node))
+            else {
                 self.to.clone_from(node);
                 return Ok(());
             };

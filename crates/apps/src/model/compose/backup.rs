@@ -65,8 +65,16 @@ impl Backup {
     }
 }
 
+/// Go's durations have no days, but backups are kept for days.
+pub fn parse_with_days(text: &str) -> Option<Duration> {
+    match text.strip_suffix('d') {
+        Some(days) => Some(Duration::from_hours(24) * days.parse::<u32>().ok()?),
+        None => duration::parse_positive(text).ok(),
+    }
+}
+
 fn time(key: &str, value: &Value, range: &RangeInclusive<Duration>) -> Result<Duration, String> {
-    let time = value.as_str().and_then(|text| duration::parse_positive(text).ok());
+    let time = value.as_str().and_then(parse_with_days);
     time.filter(|time| range.contains(time)).ok_or_else(|| {
         let (least, most) = (duration::format(*range.start()), duration::format(*range.end()));
         format!("{key} is {value}, but must be a duration from {least} to {most}")

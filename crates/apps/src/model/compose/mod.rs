@@ -14,6 +14,7 @@ use std::path::{Component, Path, PathBuf};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
+pub use self::backup::parse_with_days;
 pub use self::definitions::{FileDefinition, Network, Volume};
 pub use self::deploy::DeviceRequest;
 use self::extensions::Extensions;

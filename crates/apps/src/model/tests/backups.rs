@@ -48,6 +48,7 @@ fn backup_that_could_not_be_taken_or_restored_is_refused() {
         (backed_up(json!({"pause": "2m"})), "must be a duration from 1ms to 1m"),
         (backed_up(json!({"interval": "1h"})), "no key \"interval\""),
         (with_cache(json!({"dump": "a", "restore": "b"})), "a dump restores one mount"),
+        (backed_up(json!({"exclude": "/data"})), "excludes all of the service's data"),
         (backed_up(json!({"dump": "pg_dump"})), "dump and restore need each other"),
         (backed_up(json!({"exclude": "/data/tmp"})), "whole mounts, by their paths in the container: /data"),
     ] {
@@ -191,4 +192,43 @@ fn moment_selects_the_newest_backup_up_to_it() {
     assert_eq!(moments.map(|moment| time(&cluster, moment)), [Some(100), Some(200), Some(100), None]);
     cluster.report.available.clear();
     assert_eq!(time(&cluster, Moment::Newest), None);
+}
+
+impl Cluster {
+    fn newest_backup(&mut self) -> &mut Backup {
+        let stored = self.report.sets.values_mut().next().unwrap().stored.as_mut().unwrap();
+        Arc::make_mut(stored).backups.last_mut().unwrap()
+    }
+}
+
+#[test]
+fn automatic_backup_of_new_data_is_restored_only_on_request() {
+    let mut cluster = Cluster::new(json!({"db": with_cache(true.into())}));
+    cluster.newest_backup().generation = "empty".to_owned();
+    let advice = cluster.plan(&RestoreOptions::default()).unwrap_err().advice;
+    assert!(advice.starts_with("add `--at 00000100`") && advice.contains("`--at 00000200`"), "{advice}");
+    cluster.report.time += 86_400;
+    assert_eq!(cluster.plan(&RestoreOptions::default()).unwrap().items[0].backup.time, 200);
+    cluster.report.time = 300;
+    let lost = cluster.with_state(Presence::Dead);
+    assert_eq!(lost.plan(&RestoreOptions::default()).unwrap().items[0].backup.time, 200);
+}
+
+#[test]
+fn backup_that_lacks_a_volume_is_not_mixed_silently_with_its_present_content() {
+    let mut cluster = Cluster::new(json!({"db": with_cache(true.into())}));
+    cluster.newest_backup().parts.remove(&part_name("/srv/cache"));
+    assert!(
+        cluster.plan(&RestoreOptions::default()).unwrap_err().reason.contains("does not have /srv/cache")
+    );
+    let only_the_rest = RestoreOptions { without_data: true, ..RestoreOptions::default() };
+    assert_eq!(cluster.plan(&only_the_rest).unwrap().stores().len(), 1);
+}
+
+#[test]
+fn machine_without_restic_is_not_chosen() {
+    let mut cluster = Cluster::new(json!({"db": with_cache(true.into())})).with_state(Presence::Dead);
+    cluster.report.unable.insert("host-1".to_owned(), "restic is not installed".to_owned());
+    assert_eq!(cluster.plan(&RestoreOptions::default()).unwrap().to, "host-3");
+    assert!(cluster.plan(&on("host-1")).unwrap_err().reason.ends_with("host-1: restic is not installed"));
 }

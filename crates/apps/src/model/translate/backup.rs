@@ -108,6 +108,13 @@ impl Builder<'_> {
         }
         let (excluded, mounts): (Vec<_>, Vec<_>) =
             mounts.into_iter().partition(|mount| exclude.iter().any(|path| is_at(mount, path)));
+        if mounts.is_empty() && !excluded.is_empty() {
+            return Err(self.problem(
+                KEY,
+                "it excludes all of the service's data",
+                "exclude less, or remove the key",
+            ));
+        }
         let is_included = |inner: &&RecipeMount| {
             mounts.iter().any(|outer| Path::new(&inner.source).starts_with(&outer.source))
         };

@@ -66,8 +66,8 @@ fn select<'a>(
     if let Some(service) = services.iter().find(|service| !own().any(|set| includes(&set, service))) {
         let known: Vec<String> = own().map(|(name, _)| name.label().to_owned()).collect();
         return Err(fault(
-            format!("{service} has no backups"),
-            format!("these services have some: {}", enumerate(known.iter())),
+            format!("{application} has no service {service} with x-backup"),
+            format!("these services have backups: {}", enumerate(known.iter())),
         ));
     }
     Ok(own()

@@ -59,7 +59,9 @@ pub fn restore(
     reporter: &mut Reporter<'_>,
 ) -> anyhow::Result<u8> {
     let session = connect(access, reporter.console)?;
-    let restorer = Restorer { session: &session, remote: &Remote::new(&session)?, application, request };
+    let remote = &Remote::new(&session)?;
+    request.moment.check_past(remote.process.timestamp().as_second()).map_err(refused)?;
+    let restorer = Restorer { session: &session, remote, application, request };
     match &request.into {
         Some(directory) => restorer.fill_directory(directory.clone(), reporter),
         None => restorer.replace_data(Occasion::Command, reporter),
@@ -105,19 +107,26 @@ impl Restorer<'_> {
     ) -> anyhow::Result<()> {
         let source =
             Source { access: self.remote.backup_access(set)?, set: set.clone(), backup: backup.clone() };
-        let (bar, mut shown, mut skipped) =
+        let (bar, mut shown, mut warnings) =
             (console.progress_bar(set.label(), backup.bytes()), 0, Vec::new());
         let result = machine.fetch(Fetch { source, destination }, &mut |event| match event {
             FetchEvent::Progress(total) => {
                 bar(total.saturating_sub(shown));
                 shown = shown.max(total);
             }
-            FetchEvent::Skipped(reason) => skipped.push(reason),
+            FetchEvent::Skipped(reason) => {
+                warnings.push(format!("another copy was used instead of the one on {reason}"))
+            }
+            FetchEvent::Created(path) => {
+                warnings.push(format!(
+                    "{path} did not exist on the new machine, and was created as an ordinary directory"
+                ));
+            }
         });
         drop(bar);
-        skipped.dedup();
-        for reason in skipped {
-            console.note(&format!("warning: another copy was used instead of the one on {reason}"));
+        warnings.dedup();
+        for warning in warnings {
+            console.note(&format!("warning: {warning}"));
         }
         result
     }
@@ -199,8 +208,17 @@ impl Restorer<'_> {
                 && name.replica().is_some_and(|(_, number)| number == *index)
         });
         let (name, description) = found.ok_or_else(|| {
-            let advice = format!("only a service with data has backups. If it has no replica, run `corediscover app scale {service}=1`");
-            fault(format!("{service} has no pinned replica with the number {index}"), advice)
+            if snapshot
+                .replicas(self.application)
+                .any(|(name, one)| name.service == service && !one.rules.pinned)
+            {
+                return fault(
+                    format!("{service} has no data of its own"),
+                    "`corediscover app backups` lists the services with backups",
+                );
+            }
+            let advice = format!("check --index, or run `corediscover app scale {service}={index}`");
+            fault(format!("{service} has no replica with the number {index}"), advice)
         })?;
         let named = Member { unit: snapshot.files[&name.unit()].clone(), description: description.clone() };
         let options = RestoreOptions {
@@ -219,13 +237,17 @@ impl Restorer<'_> {
             reporter.console.note(&format!("restoring {} on {}", describe(set, backup, &report), plan.to));
         }
         let question = "The service loses all writes after that time. Its present data is set aside, not deleted. Continue?";
-        if !self.request.is_confirmed && reporter.console.confirm(question) == Some(false) {
-            return Err(fault(
+        match if self.request.is_confirmed { Some(true) } else { reporter.console.confirm(question) } {
+            Some(false) => Err(fault(
                 "the restore was cancelled",
                 "--at selects another backup, and --into only reads one",
-            ));
+            )),
+            None if !plan.is_lost => Err(fault(
+                format!("the restore would replace the data on {}, and was not confirmed", plan.from),
+                "pass --yes. If you may want the present data back, run `corediscover app backup` first",
+            )),
+            _ => Ok((plan, snapshot)),
         }
-        Ok((plan, snapshot))
     }
 }
 
@@ -275,7 +297,15 @@ impl Switch<'_, '_, '_> {
             let revision = self.driver.stored.record.revisions.last().cloned();
             let rollout =
                 Rollout::resume(running.into_iter(), revision.as_ref(), self.restorer.request.timeout);
-            self.drive(rollout).context("the data is restored, but the service is not ready")?;
+            let result = self.drive(rollout);
+            // The usual advice is to repeat the command, which would discard the writes since this restore.
+            if result.is_err() && self.driver.interruption.is_pending() {
+                return Err(fault(
+                    "the data is restored, and the command was interrupted while the service was starting",
+                    "do not repeat it; `corediscover app ps` shows when the service is ready",
+                ));
+            }
+            result.context("the data is restored, but the service is not ready")?;
         }
         Ok(())
     }
@@ -331,7 +361,16 @@ impl Switch<'_, '_, '_> {
                 self.driver.reporter.console.note(&format!("warning: {store} has no backup, and {result}"));
             }
         }
+        // A repeated command would no longer know the earlier machine. While that one has the pin, it can undo the record.
+        if plan.is_moving {
+            self.record()?;
+        }
         remote.cluster.change(plan.pin_changes(application, self.planned))?;
+        self.record()
+    }
+
+    fn record(&self) -> anyhow::Result<()> {
+        let (remote, plan) = (self.restorer.remote, self.plan);
         for Item { set, stores, .. } in &plan.items {
             let change = SetChange::Restored {
                 node: plan.to.clone(),
