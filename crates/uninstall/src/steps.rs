@@ -104,6 +104,7 @@ pub fn run(options: &UninstallOptions<'_>, console: &mut dyn Console) -> anyhow:
         ));
     }
     if Path::new(BACKUPS).exists() {
+        corediscover_volumes::remove_staged_copies()?;
         console.note(&format!(
             "the backups of volumes are kept in {BACKUPS}; delete that directory if you retire this machine"
         ));

@@ -1,26 +1,19 @@
 //! Reads a backup into directories of this machine. It runs as root, at the request of `app restore`.
 
-use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::fs;
+use std::path::Path;
 
-use anyhow::{Context as _, bail, ensure};
-use corediscover_catalog::volume_backups::{
-    Access, Backup, Part, RECIPE_FILE, Recipe, SetName, StoredCopy, part_name,
-};
-use corediscover_host::files::{MODE_PRIVATE, read_text, write_atomic};
+use anyhow::{Context as _, ensure};
+use corediscover_catalog::volume_backups::{Access, Backup, Part, SetName, StoredCopy};
 use corediscover_host::hint::fault;
 use corediscover_host::{runtime, web};
 use serde::{Deserialize, Serialize};
 
-use crate::model::DUMP_FILE;
 use crate::paths;
 use crate::restic::{Address, Program, Purpose, Restic};
 
 /// The directory next to a destination into which restic writes.
 const UNFINISHED: &str = "unfinished";
-const ERROR_LINES_MAX: usize = 10;
 
 /// A backup, and the secrets that open its repositories.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -74,7 +67,7 @@ impl Source {
         }
         Err(fault(
             format!("no copy of the backup {} can be read:\n  {}", self.backup.id, errors.join("\n  ")),
-            "fix one of these causes, or choose an earlier backup with --at",
+            "fix one of these causes, or choose an earlier backup with `app restore --at`",
         ))
     }
 
@@ -105,54 +98,6 @@ fn check_size(top: &Path, expected: Part) -> anyhow::Result<()> {
         found.bytes,
         expected.files,
         expected.bytes
-    );
-    Ok(())
-}
-
-/// Runs the restore command of a fetched dump in a new container without a network. `destinations` has the empty volumes
-/// that the command fills, by the name of each part.
-pub fn load_dump(dump: &Path, image: &str, destinations: &BTreeMap<String, PathBuf>) -> anyhow::Result<()> {
-    let recipe: Recipe = serde_json::from_str(&read_text(&dump.join(RECIPE_FILE))?)
-        .ok()
-        .context("cannot parse the backup's commands")?;
-    let (program, arguments) = recipe.restore.split_first().context("the backup has no restore command")?;
-    let mut command = Command::new("docker");
-    command.args(["run", "--rm", "--interactive", "--network=none", "--log-driver=none", "--no-healthcheck"]);
-    for mount in &recipe.mounts {
-        // A mount inside another one has no part of its own.
-        if let Some(path) = destinations.get(&part_name(&mount.source)) {
-            command.arg(format!("--volume={}:{}:z", path.canonicalize()?.display(), mount.target));
-        }
-    }
-    // The command writes about as much as it reads, on the disk of the live data.
-    paths::space(dump)?.check_restore(fs::metadata(dump.join(DUMP_FILE))?.len())?;
-    // An environment file cannot hold a value with several lines, and a command line must not hold secrets.
-    let variables =
-        recipe.environment.iter().filter(|variable| variable.contains('=') && !variable.contains('\n'));
-    let environment = dump.join("environment");
-    write_atomic(
-        &environment,
-        variables.map(|variable| format!("{variable}\n")).collect::<String>().as_bytes(),
-        MODE_PRIVATE,
-    )?;
-    command.arg("--env-file").arg(environment).arg(format!("--user={}", recipe.user));
-    command.arg(format!("--entrypoint={program}")).args(["--", image]).args(arguments);
-    let output =
-        command.stdin(File::open(dump.join(DUMP_FILE))?).stdout(std::process::Stdio::null()).output();
-    let output = output.context("cannot run docker")?;
-    if !output.status.success() {
-        let errors = String::from_utf8_lossy(&output.stderr);
-        let lines: Vec<&str> = errors.lines().collect();
-        let tail = lines[lines.len().saturating_sub(ERROR_LINES_MAX)..].join("\n  ");
-        bail!("the restore command of x-backup failed ({}):\n  {tail}", output.status);
-    }
-    let has_content = |path: &PathBuf| match fs::read_dir(path) {
-        Ok(mut entries) => entries.next().is_some(),
-        Err(_) => path.metadata().is_ok_and(|found| found.len() > 0),
-    };
-    ensure!(
-        destinations.values().all(has_content),
-        "the restore command of x-backup has written nothing to the volumes"
     );
     Ok(())
 }

@@ -13,7 +13,7 @@
 //! | `holder` | serves this machine's repositories to the others |
 //! | `upkeep` | prunes, checks, scans and deletes repositories |
 //! | `backup`, `service` | one attempt, and the threads that decide when to make one |
-//! | [`fetch`] | reads a backup into a directory |
+//! | [`fetch`], [`loader`] | read a backup into a directory, and load a dump into a volume |
 //!
 //! # A backup
 //!
@@ -38,10 +38,12 @@ mod capture;
 pub mod fetch;
 mod holder;
 mod identity;
+pub mod loader;
 pub mod model;
 mod paths;
 mod restic;
 mod service;
 mod upkeep;
 
+pub use self::capture::staging::remove_staged_copies;
 pub use self::service::run;

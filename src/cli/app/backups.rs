@@ -76,6 +76,9 @@ pub(super) struct RestoreArgs {
     /// Only write the backup into this new directory on the machine, and leave the service as it is.
     #[arg(long, value_name = "DIR", value_parser = absolute_path, conflicts_with = "without_data")]
     into: Option<PathBuf>,
+    /// Load a dump with this shell command, instead of the `restore` command that the backup has.
+    #[arg(long, value_name = "COMMAND")]
+    restore_command: Option<String>,
     /// Number of the replica.
     #[arg(long, value_name = "NUMBER", default_value_t = 1)]
     index: u32,
@@ -109,6 +112,7 @@ impl RestoreArgs {
             host: self.host,
             moment: self.at.unwrap_or_default(),
             into: self.into,
+            restore_command: self.restore_command,
             without_data: self.without_data,
             is_confirmed: self.yes,
         };

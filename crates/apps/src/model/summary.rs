@@ -61,6 +61,9 @@ pub struct ReplicaRow {
     pub reason: String,
     pub image: String,
     pub endpoints: Vec<String>,
+    /// Whether it has `x-backup`, and the machine with its data is gone.
+    #[serde(skip)]
+    pub needs_restore: bool,
     #[serde(flatten)]
     pub job: Option<JobSummary>,
     /// Only `app ps` requests these facts from the machines.
@@ -96,6 +99,9 @@ impl ReplicaRow {
                 format!("it runs again, and counts as healthy once it has stayed up. {logs}")
             }
             Some(_) => logs,
+            None if self.needs_restore => format!(
+                "bring its machine back, or start it elsewhere from its backup with `corediscover app -p {application} restore {service}`"
+            ),
             None => "`corediscover fleet status` shows the state of the machines".to_owned(),
         };
         let output = self.container.as_ref().and_then(|container| container.check_output.as_deref());
@@ -132,6 +138,8 @@ impl ReplicaRow {
                     image: description.image.source.clone(),
                     job,
                     container: None,
+                    needs_restore: description.backup.is_some()
+                        && snapshot.overview.pins.get(&unit).is_some_and(|pin| pin.problem.is_some()),
                     endpoints: description.exposures.iter().map(ToString::to_string).collect(),
                 });
             }

@@ -18,6 +18,7 @@ use super::overview::{Alarm, Overview, UnitView};
 use super::pins::PinView;
 use super::rows::{Drain, Phase, Presence, Role};
 use super::transfers::Transfer;
+use crate::volume_backups::DeclaredSet;
 
 /// The length of a hash in `fleet list-unit-files`.
 const HASH_CHARS: usize = 7;
@@ -71,7 +72,7 @@ pub(super) fn of(overview: &Overview, table: &Schedule) -> Vec<Alarm> {
         ));
     }
     of_machines(overview, &mut alarms);
-    of_units(overview, &mut alarms);
+    of_units(overview, table, &mut alarms);
     of_templates(overview, table, &mut alarms);
     of_applications(overview, &mut alarms);
     of_scheduled_jobs(overview, &mut alarms);
@@ -129,7 +130,32 @@ fn of_transfer(name: &str, Transfer { from, to, .. }: &Transfer) -> Alarm {
     )
 }
 
-fn of_units(overview: &Overview, alarms: &mut Vec<Alarm>) {
+fn of_lost_pin(name: &str, node: &str, problem: &str, table: &Schedule) -> Alarm {
+    let message = format!("{name} waits for {node}, to which it is pinned");
+    let text = table.units.get(name).map(|unit| (name, unit.signed.text.as_str()));
+    // Unpinning would start the service without its data.
+    if let Some(DeclaredSet { name: set, .. }) = DeclaredSet::all(text).first() {
+        let restore = format!("corediscover app -p {} restore {}", set.application(), set.arguments());
+        return alarm(
+            message,
+            &format!("{problem}. On your workstation, `{restore}` starts it elsewhere from its backup"),
+            format!(
+                "corediscover fleet list-machines # bring {node} back with its disks, or restore a backup"
+            ),
+        );
+    }
+    alarm(
+        message,
+        &format!(
+            "{problem}. If a machine has the current data, `{0} --to HOST` starts the unit there; the copy \
+             that a move leaves behind is outdated. If the data is gone for good, `{0}` starts the unit without it",
+            fleet("unpin", name)
+        ),
+        format!("corediscover fleet list-machines # bring {node} back with its disks, or unpin the unit"),
+    )
+}
+
+fn of_units(overview: &Overview, table: &Schedule, alarms: &mut Vec<Alarm>) {
     for (name, unit) in &overview.units {
         if let Some(transfer) = overview.transfer_of(name) {
             alarms.push(of_transfer(name, transfer));
@@ -139,17 +165,7 @@ fn of_units(overview: &Overview, alarms: &mut Vec<Alarm>) {
         if let Some(PinView { node, problem: Some(problem) }) =
             pin.filter(|_| unit.current().next().is_none())
         {
-            alarms.push(alarm(
-                format!("{name} waits for {node}, to which it is pinned"),
-                &format!(
-                    "{problem}. If a machine has the current data, `{0} --to HOST` starts the unit there; the copy \
-                     that a move leaves behind is outdated. If the data is gone for good, `{0}` starts the unit without it",
-                    fleet("unpin", name)
-                ),
-                format!(
-                    "corediscover fleet list-machines # bring {node} back with its disks, or unpin the unit"
-                ),
-            ));
+            alarms.push(of_lost_pin(name, node, problem, table));
         } else if let Some(reasons) = unit.exclusions() {
             let symptom =
                 if unit.current().next().is_some() { "cannot leave its machine" } else { "is not running" };

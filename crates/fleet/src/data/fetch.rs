@@ -10,7 +10,8 @@ use anyhow::{Context as _, Result};
 use corediscover_catalog::volume_backups::part_name;
 use corediscover_host::hint::fault;
 use corediscover_scheduler::model::unit_data::Store;
-use corediscover_volumes::fetch::{Observer, Source, load_dump};
+use corediscover_volumes::fetch::{Observer, Source};
+use corediscover_volumes::loader::Loader;
 use corediscover_volumes::model::DUMP_PART;
 use serde::{Deserialize, Serialize};
 
@@ -30,13 +31,15 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 pub struct Fetch {
     pub source: Source,
     pub destination: Destination,
+    /// Without one, a dump is only fetched.
+    pub loader: Option<Loader>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum Destination {
-    /// The copies wait for [`Machine::activate`]. `id` is as for a move, and `image` runs the restore command of a dump.
-    Staging { id: String, stores: Vec<Store>, image: String },
+    /// The copies wait for [`Machine::activate`]. `id` is as for a move.
+    Staging { id: String, stores: Vec<Store> },
     /// A new directory, which gets one entry for each part of the backup.
     Directory(PathBuf),
 }
@@ -108,11 +111,11 @@ impl Fetch {
         let printer = &mut Printer { finished: 0, last_progress: Instant::now() };
         match &self.destination {
             Destination::Directory(path) => self.fill_directory(path, printer),
-            Destination::Staging { id, stores, image } => {
+            Destination::Staging { id, stores } => {
                 let locations = stores.iter().map(create).collect::<Result<Vec<_>>>()?;
                 let copies = locations.iter().map(|location| Staging::create(location, id, false));
                 let copies = copies.collect::<Result<Vec<_>>>()?;
-                let result = self.fill_staging(stores, &copies, image, printer);
+                let result = self.fill_staging(stores, &copies, printer);
                 // If another attempt has replaced this one, the staging directory is no longer ours.
                 for location in
                     locations.iter().filter(|location| result.is_err() && Staging::open(location, id).is_ok())
@@ -130,13 +133,7 @@ impl Fetch {
         print(&FetchEvent::Progress(printer.finished))
     }
 
-    fn fill_staging(
-        &self,
-        stores: &[Store],
-        copies: &[Staging],
-        image: &str,
-        printer: &mut Printer,
-    ) -> Result<()> {
+    fn fill_staging(&self, stores: &[Store], copies: &[Staging], printer: &mut Printer) -> Result<()> {
         let mut destinations = BTreeMap::new();
         for (store, copy) in stores.iter().zip(copies) {
             let part = part_name(store.source());
@@ -146,7 +143,10 @@ impl Fetch {
         if let Some(first) = copies.first().filter(|_| self.source.backup.parts.contains_key(DUMP_PART)) {
             let dump = first.shared_path(DUMP_PART);
             self.fetch(DUMP_PART, &dump, printer)?;
-            load_dump(&dump, image, &destinations)?;
+            self.loader
+                .as_ref()
+                .context("a dump cannot be restored without an image")?
+                .load(&dump, &destinations)?;
             fs::remove_dir_all(&dump).context("cannot remove the dump")?;
         }
         copies.iter().try_for_each(|copy| copy.sync(&copy.data()).and_then(|()| copy.mark_verified()))
@@ -178,7 +178,19 @@ impl Fetch {
                 .context("cannot write the files to the disk")?;
             fs::rename(directory.join(DATA), path).with_context(|| format!("cannot create {shown}"))
         };
-        fill().and(remove_if_there(&unfinished))
+        fill().and(remove_if_there(&unfinished))?;
+        self.load_in_directory(path).with_context(|| format!("the dump is in {shown}, but cannot be loaded"))
+    }
+
+    /// A check must also show a mistake in the restore command. Only root can enter the directory.
+    fn load_in_directory(&self, path: &Path) -> Result<()> {
+        let parts = &self.source.backup.parts;
+        let Some(loader) = self.loader.as_ref().filter(|_| parts.contains_key(DUMP_PART)) else {
+            return Ok(());
+        };
+        let volumes =
+            parts.keys().filter(|part| *part != DUMP_PART).map(|part| (part.clone(), path.join(part)));
+        loader.load(&path.join(DUMP_PART), &volumes.collect())
     }
 }
 

@@ -21,6 +21,7 @@ use corediscover_catalog::state::tables::prepared_queries::PreparedQueries;
 use corediscover_catalog::state::{
     Catalog, CatalogError, Command, Deregistration, NodeRow, SERF_HEALTH, Table as _, TableCommand,
 };
+use corediscover_catalog::volume_backups::DeclaredSet;
 use corediscover_scheduler::model::volumes::has_undecided_data;
 
 /// The settings of `fleet up` that a snapshot reveals.
@@ -164,16 +165,25 @@ pub(crate) fn hold_units(catalog: &mut Catalog) -> Result<Vec<(String, Phase)>, 
 pub(crate) fn missing_supplies(saved: &Schedule, overview: &Overview) -> Vec<String> {
     let (mut steps, mut images) = (Vec::new(), BTreeMap::<String, BTreeSet<String>>::new());
     let mut others = Vec::new();
+    let sets =
+        DeclaredSet::all(saved.units.iter().map(|(name, unit)| (name.as_str(), unit.signed.text.as_str())));
     for (name, unit) in overview.units.iter().filter(|(_, unit)| unit.desired != Phase::Inactive) {
         let app = UnitName::parse(name);
         let label =
             app.as_ref().map_or_else(|| name.clone(), |app| format!("{}/{}", app.application, app.service));
         if let Some(pin) = overview.pins.get(name).filter(|pin| pin.problem.is_some()) {
-            steps.push(format!(
-                    "{label} waits for its data, which was on {}. Restore the data on one machine, and then run `{}`",
-                    pin.node,
+            let remedy = match sets.iter().find(|set| set.units.contains(name)) {
+                Some(DeclaredSet { name: set, .. }) => format!(
+                    "Choose a backup in `corediscover app -p {0} backups`, and run `corediscover app -p {0} restore {1} --at ID`",
+                    set.application(),
+                    set.arguments()
+                ),
+                None => format!(
+                    "Restore the data on one machine, and then run `{}`",
                     accept_data_command(name, "HOST")
-));
+                ),
+            };
+            steps.push(format!("{label} waits for its data, which was on {}. {remedy}", pin.node));
         }
         let references =
             saved.units.get(name).map(|unit| named_references(name, &unit.signed.text)).unwrap_or_default();

@@ -82,11 +82,15 @@ fn run(container: &str, command: &[String], directory: &Path) -> anyhow::Result<
         errors.seek(std::io::SeekFrom::Start(errors.metadata()?.len().saturating_sub(ERROR_BYTES_MAX)))?;
         let mut tail = Vec::new();
         errors.read_to_end(&mut tail)?;
-        // The output may contain secrets, and the error is shown to readers of the status and sent as an alert.
-        tracing::warn!(
-            "the dump command of {container} printed: {}",
-            String::from_utf8_lossy(&tail).escape_debug()
+        let tail = String::from_utf8_lossy(&tail);
+        ensure!(
+            !["is not running", "No such container"]
+                .iter()
+                .any(|phrase| tail.contains(phrase) && tail.contains("daemon")),
+            "a dump needs the running service"
         );
+        // The output may contain secrets, and the error is shown to readers of the status and sent as an alert.
+        tracing::warn!("the dump command of {container} printed: {}", tail.escape_debug());
         anyhow::bail!(
             "the dump command failed ({status}); `journalctl -u app-backups` on its machine shows its messages"
         );

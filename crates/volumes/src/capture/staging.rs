@@ -42,9 +42,9 @@ pub(crate) fn remove(set: &SetName) -> anyhow::Result<()> {
     paths::remove(&entry)
 }
 
-/// The sets that have a staging directory.
-pub(crate) fn sets() -> anyhow::Result<Vec<SetName>> {
-    Ok(paths::sets_in(&paths::state("staging")?))
+/// Removes the staged copies of all sets. The backup service must not be using them.
+pub fn remove_staged_copies() -> anyhow::Result<()> {
+    paths::sets_in(&paths::state("staging")?).iter().try_for_each(remove)
 }
 
 /// The mount point of a disk with data, if it is outside the data and only root can change it.

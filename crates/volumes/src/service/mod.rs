@@ -62,7 +62,7 @@ fn start(agent: Agent) -> anyhow::Result<(Arc<Service>, Vec<JoinHandle<()>>)> {
     let (node, address) = locate(&agent);
     paths::remove(&Path::new(STATE_DIRECTORY).join(paths::UNFINISHED))?;
     // The index of a staged copy is only in memory, so the copies of the last run are of no use.
-    staging::sets()?.iter().try_for_each(staging::remove)?;
+    staging::remove_staged_copies()?;
     let listener = agent.runtime.block_on(holder::listen(address))?;
     let service = Arc::new(Service {
         certificate: identity::create(address)?,

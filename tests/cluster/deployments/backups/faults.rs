@@ -104,7 +104,7 @@ impl Scene<'_> {
         );
         // The holders must not notice the damage before the restores do.
         for machine in damaged {
-            wrap_restic(machine, "*' check '*|*' forget '*) while [ -e /opt/bin/restic ]; do sleep 1; done");
+            wrap_restic(machine, "*' check '*|*' forget '*) until [ -e /run/proceed ]; do sleep 1; done");
         }
         damaged[0].shell(&damage);
         let output = project.run(&format!("{restore} --into /root/second 2>&1"));
@@ -117,7 +117,7 @@ impl Scene<'_> {
         assert_eq!((inspect(home, DATABASE, "State.Pid"), bank.transfers()), (process, acknowledged));
 
         for machine in damaged {
-            machine.shell(&format!("rm -f {repository}/checked /opt/bin/restic"));
+            machine.shell(&format!("rm -f {repository}/checked; touch /run/proceed"));
         }
         for machine in damaged {
             assert_has(
@@ -202,6 +202,14 @@ impl Scene<'_> {
         let Self { project, bank, .. } = self;
         project.deploy(&bank::compose("{every: 24h, dump: exit 3, restore: 'true'}"));
         assert_has(&project.refusal("corediscover app backup"), "the dump command failed");
+        project.deploy(&bank::compose("{every: 24h, dump: echo rows, restore: exit 4}"));
+        project.back_up();
+        assert_has(&project.refusal("corediscover app restore db --into /root/typo"), "--restore-command");
+        project.run("corediscover app restore db --into /root/fixed --restore-command 'read -r x && echo $x >/data/x'");
+        assert_eq!(self.home.shell("cat /root/typo/@dump/output /root/fixed/shop_data/x"), "rows\nrows");
+        project.run("corediscover app stop db");
+        assert_has(&project.refusal("corediscover app backup"), "a dump needs the running service");
+        project.run("corediscover app start db");
         bank.query("ALTER SYSTEM SET wal_keep_size = '1GB'");
         let documented = manual::block("Large databases", "yaml").replace('\n', "\n    ");
         project.deploy(&bank::compose(documented.trim_start_matches("x-backup:").trim_end()));

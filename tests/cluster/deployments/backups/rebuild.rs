@@ -8,7 +8,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use super::bank::Bank;
-use super::{BY_REQUEST, deploy_bank, holders};
+use super::{BY_REQUEST, STAGING, deploy_bank, holders};
 use crate::deployments::postgres::database::import_image;
 use crate::deployments::project::Project;
 use crate::deployments::{assert_has, boot};
@@ -138,4 +138,10 @@ fn database_returns_from_the_bucket_after_the_loss_of_all_machines() {
         storage.url
     ));
     after.run("test -s restored/shop_data/PG_VERSION");
+
+    let home = after.home("db", &blank);
+    let staged = format!("find {STAGING} -name PG_VERSION");
+    assert_ne!(home.shell(&staged), "");
+    home.shell("corediscover uninstall --purge --force");
+    assert_eq!(home.shell(&staged), "", "the unencrypted copy does not stay behind");
 }

@@ -38,10 +38,11 @@ fn lose_the_machine(mkfs: &str, subnet: u8) {
     let network = Network::new(subnet);
     let machines = boot(&network, [1]);
     attach(&machines[0], &network);
-    let (project, bank) = (deploy_bank(&machines, BY_REQUEST), Bank(&machines[0]));
+    let (mut project, bank) = (deploy_bank(&machines, BY_REQUEST), Bank(&machines[0]));
+    project.workstation.machines = format!("host-1,{NAME}");
     project.run(&format!(
-        "sed -i '1i Host {NAME} {ADDRESS}\\nHostName {ADDRESS}\\nUser root\\nHost *' .ssh/config
-        COREDISCOVER_MACHINES=host-1,{NAME} fleetctl up --apps --servers 1 --wait 15m
+        "sed -i '1i Host {NAME}\\nHostName {ADDRESS}\\nUser root\\nHost *' .ssh/config
+        fleetctl up --apps --servers 1 --wait 15m
         corediscover app move db {NAME}"
     ));
 

@@ -4,6 +4,7 @@ pub(super) mod deployment;
 mod list;
 mod rebuild;
 mod restore;
+mod switch;
 mod take;
 
 use anyhow::Context as _;

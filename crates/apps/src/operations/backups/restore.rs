@@ -10,31 +10,29 @@ use corediscover_base::count::relative;
 use corediscover_base::size;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::rows::Presence;
-use corediscover_catalog::volume_backups::{Backup, Report, SetChange, SetName};
+use corediscover_catalog::volume_backups::{Backup, Report, SetName};
 use corediscover_fleet::Machine;
 use corediscover_fleet::commands::session::Session;
 use corediscover_fleet::data::{Destination, Fetch, FetchEvent};
 use corediscover_host::console::{Console, EXIT_SUCCESS};
 use corediscover_host::hint::{self, WithHint as _, fault};
-use corediscover_scheduler::model::guard;
 use corediscover_scheduler::operations::cluster::find_node;
 use corediscover_volumes::fetch::Source;
+use corediscover_volumes::loader::Loader;
+use corediscover_volumes::model::DUMP_PART;
 
+use super::switch::Switch;
 use super::{refused, select};
 use crate::model::backups::{Item, Moment, Restoration, RestoreOptions, choose, find_set, shown_time};
 use crate::model::pinning::Member;
-use crate::model::rollout::{Order, Rollout};
 use crate::model::snapshot::Snapshot;
-use crate::model::stopping::is_stopped;
-use crate::model::summary::label;
 use crate::operations::connection::not_connected;
 use crate::operations::driver::Driver;
 use crate::operations::relocation::{check_target, moving_order};
 use crate::operations::remote::Remote;
 use crate::operations::ssh::connect;
 use crate::operations::stored_record::StoredRecord;
-use crate::operations::submission::Signed;
-use crate::operations::{Access, Reporter, UNCHANGED, diagnosis};
+use crate::operations::{Access, Reporter, UNCHANGED};
 
 /// A machine that has just fallen silent is declared dead within this time.
 const VERDICT_WAIT: Duration = Duration::from_secs(40);
@@ -47,6 +45,7 @@ pub struct RestoreRequest {
     pub host: Option<String>,
     pub moment: Moment,
     pub into: Option<PathBuf>,
+    pub restore_command: Option<String>,
     pub without_data: bool,
     pub is_confirmed: bool,
     pub timeout: Duration,
@@ -98,18 +97,26 @@ impl Restorer<'_> {
         self.request.host.as_ref().map(|host| find_node(&self.remote.cluster, overview, host)).transpose()
     }
 
+    fn check_restore_command(&self, backup: &Backup) -> anyhow::Result<()> {
+        if self.request.restore_command.is_some() && !backup.parts.contains_key(DUMP_PART) {
+            return Err(fault(format!("the backup {} is no dump", backup.id), "remove --restore-command"));
+        }
+        Ok(())
+    }
+
     fn fetch(
         &self,
         machine: &Machine,
         (set, backup): (&SetName, &Backup),
         destination: Destination,
+        loader: Option<Loader>,
         console: &mut dyn Console,
     ) -> anyhow::Result<()> {
         let source =
             Source { access: self.remote.backup_access(set)?, set: set.clone(), backup: backup.clone() };
         let (bar, mut shown, mut warnings) =
             (console.progress_bar(set.label(), backup.bytes()), 0, Vec::new());
-        let result = machine.fetch(Fetch { source, destination }, &mut |event| match event {
+        let result = machine.fetch(Fetch { source, destination, loader }, &mut |event| match event {
             FetchEvent::Progress(total) => {
                 bar(total.saturating_sub(shown));
                 shown = shown.max(total);
@@ -131,6 +138,18 @@ impl Restorer<'_> {
         result
     }
 
+    /// Returns `None` if the service has been removed.
+    fn loader(&self) -> anyhow::Result<Option<Loader>> {
+        let RestoreRequest { service, restore_command, .. } = self.request;
+        let snapshot = match self.remote.existing(self.application, std::slice::from_ref(service)) {
+            Err(_) if restore_command.is_none() => return Ok(None),
+            result => result?,
+        };
+        let replica = snapshot.replicas(self.application).find(|(name, _)| name.service == service);
+        Ok(replica
+            .map(|(_, one)| Loader { image: one.image.reference.clone(), script: restore_command.clone() }))
+    }
+
     fn fill_directory(&self, directory: PathBuf, reporter: &mut Reporter<'_>) -> anyhow::Result<()> {
         let RestoreRequest { service, index, moment, .. } = self.request;
         let (report, overview, mut notes) =
@@ -146,12 +165,14 @@ impl Restorer<'_> {
         let (working, own) = (self.remote.nodes(&overview), set.stored.as_ref().map(|stored| &stored.node));
         let default = own.filter(|node| working.contains_key(*node)).or(working.keys().next()).cloned();
         let node = self.chosen_node(&overview)?.or(default).context("no machine is working")?;
+        self.check_restore_command(backup)?;
         reporter.console.note(&format!("fetching {}", describe(name, backup, &report)));
         let line = format!("The backup {} is in {} on {node}.", backup.id, directory.display());
         self.fetch(
             self.machine(&overview, &node)?,
             (name, backup),
             Destination::Directory(directory),
+            self.loader()?,
             reporter.console,
         )?;
         reporter.line(&line);
@@ -164,9 +185,16 @@ impl Restorer<'_> {
         let (machine, id) =
             (self.machine(&snapshot.overview, &plan.to)?, format!("{:016x}", rand::random::<u64>()));
         let fetched = plan.items.iter().try_for_each(|Item { set, backup, stores, image }| {
-            let destination =
-                Destination::Staging { id: id.clone(), stores: stores.clone(), image: image.clone() };
-            self.fetch(machine, (set, backup), destination, reporter.console)
+            let destination = Destination::Staging { id: id.clone(), stores: stores.clone() };
+            // The other sets belong to services that only stay together with the named one.
+            let script = self.request.restore_command.clone().filter(|_| *set == plan.items[0].set);
+            self.fetch(
+                machine,
+                (set, backup),
+                destination,
+                Some(Loader { image: image.clone(), script }),
+                reporter.console,
+            )
         });
         let stored =
             fetched.and_then(|()| StoredRecord::read_idle(remote, self.application, reporter.console));
@@ -229,6 +257,7 @@ impl Restorer<'_> {
         let report = remote.backups()?;
         let plan = Restoration::plan(&snapshot, &report, &named, moving_order(&snapshot, &name), &options)
             .map_err(refused)?;
+        self.check_restore_command(&plan.items[0].backup)?;
         if plan.is_moving && occasion == Occasion::Command {
             check_target(remote, &snapshot, &plan.members, &plan.to, reporter.console)?;
         }
@@ -248,154 +277,5 @@ impl Restorer<'_> {
             )),
             _ => Ok((plan, snapshot)),
         }
-    }
-}
-
-/// The steps that run with the application's lease.
-struct Switch<'a, 'b, 'c> {
-    restorer: &'a Restorer<'a>,
-    plan: &'a Restoration,
-    /// The state for which the plan was made.
-    planned: &'a Snapshot,
-    machine: &'a Machine,
-    id: &'a str,
-    occasion: Occasion,
-    driver: Driver<'b, 'c>,
-}
-
-impl Switch<'_, '_, '_> {
-    fn run(mut self) -> anyhow::Result<()> {
-        let overview = self.restorer.remote.cluster.overview()?;
-        let (stopped, running): (Vec<String>, Vec<String>) = self
-            .plan
-            .members
-            .iter()
-            .map(|member| member.unit.name.clone())
-            .partition(|unit| is_stopped(&overview, unit));
-        if let Err(error) = self.check_unchanged(&overview).and_then(|()| self.stop_and_activate(&running)) {
-            drop(self.machine.discard(&self.plan.stores()));
-            // If only a part of the data was replaced, the machine's guard keeps the service from starting on it.
-            self.resume(&running)?;
-            return Err(error.context("the restore was not completed"));
-        }
-        self.commit().hint("repeat the command, and then run `corediscover app start`")?;
-        self.resume(&running)?;
-        for unit in stopped {
-            self.driver
-                .reporter
-                .console
-                .note(&format!("note: {} stays stopped; `corediscover app start` starts it", label(&unit)));
-        }
-        let overview = &self.planned.overview;
-        if self.plan.members.iter().any(|member| overview.is_image_lost(&member.description.image.reference))
-        {
-            self.driver
-                .reporter
-                .console
-                .note("note: the service starts once `corediscover deploy` has sent its image again");
-        } else if self.occasion == Occasion::Command {
-            let revision = self.driver.stored.record.revisions.last().cloned();
-            let rollout =
-                Rollout::resume(running.into_iter(), revision.as_ref(), self.restorer.request.timeout);
-            let result = self.drive(rollout);
-            // The usual advice is to repeat the command, which would discard the writes since this restore.
-            if result.is_err() && self.driver.interruption.is_pending() {
-                return Err(fault(
-                    "the data is restored, and the command was interrupted while the service was starting",
-                    "do not repeat it; `corediscover app ps` shows when the service is ready",
-                ));
-            }
-            result.context("the data is restored, but the service is not ready")?;
-        }
-        Ok(())
-    }
-
-    /// The fetch may have taken hours.
-    fn check_unchanged(&self, overview: &Overview) -> anyhow::Result<()> {
-        for Member { unit, .. } in &self.plan.members {
-            let (name, before) = (&unit.name, self.planned.overview.pins.get(&unit.name));
-            let is_same = overview.units.get(name).is_some_and(|view| view.version == unit.version)
-                && overview.transfer_of(name).is_none()
-                && overview.pins.get(name).map(|pin| (&pin.node, pin.problem.is_some()))
-                    == before.map(|pin| (&pin.node, pin.problem.is_some()));
-            if !is_same {
-                let reason = format!(
-                    "{} has been updated or moved meanwhile, or its machine has returned or failed",
-                    label(name)
-                );
-                return Err(fault(
-                    reason,
-                    "check `corediscover app ps`, and repeat the command if you still need it",
-                ));
-            }
-        }
-        Ok(())
-    }
-
-    fn stop_and_activate(&mut self, running: &[String]) -> anyhow::Result<()> {
-        let revision = self.driver.stored.record.revisions.last().cloned();
-        self.drive(Rollout::suspend(
-            running.iter().cloned(),
-            revision.as_ref(),
-            self.restorer.request.timeout,
-        ))?;
-        for path in self.machine.activate(self.id, &self.plan.stores())? {
-            self.driver
-                .reporter
-                .console
-                .note(&format!("note: the data that {} had before is now in {path}", self.plan.to));
-        }
-        Ok(())
-    }
-
-    fn commit(&mut self) -> anyhow::Result<()> {
-        let (Restorer { remote, application, .. }, plan) = (self.restorer, self.plan);
-        if !plan.abandoned.is_empty() {
-            let reports = self.machine.guard(&guard::Request::Accept { stores: plan.abandoned.clone() })?;
-            for (store, report) in plan.abandoned.iter().zip(reports.unwrap_or_default()) {
-                let result = if report.has_content == Some(true) {
-                    "uses what the machine has"
-                } else {
-                    "starts empty"
-                };
-                self.driver.reporter.console.note(&format!("warning: {store} has no backup, and {result}"));
-            }
-        }
-        // A repeated command would no longer know the earlier machine. While that one has the pin, it can undo the record.
-        if plan.is_moving {
-            self.record()?;
-        }
-        remote.cluster.change(plan.pin_changes(application, self.planned))?;
-        self.record()
-    }
-
-    fn record(&self) -> anyhow::Result<()> {
-        let (remote, plan) = (self.restorer.remote, self.plan);
-        for Item { set, stores, .. } in &plan.items {
-            let change = SetChange::Restored {
-                node: plan.to.clone(),
-                earlier: plan.from.clone(),
-                sources: stores.iter().map(|store| store.source().to_owned()).collect(),
-                now: remote.backups()?.time,
-            };
-            remote.change_backups(set, change)?;
-        }
-        Ok(())
-    }
-
-    /// It needs no driver, so that an interrupted command does not leave the service stopped.
-    fn resume(&self, units: &[String]) -> anyhow::Result<()> {
-        let remote = self.restorer.remote;
-        let orders: Vec<Order> = units.iter().cloned().map(Order::Resume).collect();
-        let sent =
-            remote.cluster.overview().and_then(|overview| Signed::default().send(remote, &overview, &orders));
-        sent.context("the service is still stopped").hint("run `corediscover app start`")
-    }
-
-    fn drive(&mut self, mut rollout: Rollout) -> anyhow::Result<()> {
-        let remote = self.restorer.remote;
-        let begin = remote.process.timestamp().as_second();
-        let failure = self.driver.run(&mut rollout, &Signed::default())?;
-        failure.map_or(Ok(()), |failure| Err(diagnosis::explain(remote, &failure, begin)))
     }
 }
