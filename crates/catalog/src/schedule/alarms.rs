@@ -9,7 +9,7 @@ use corediscover_base::shell::{command_line, quote};
 use corediscover_base::unit_file::template_of;
 
 use super::Schedule;
-use super::application::{UnitName, accept_data_command};
+use super::application::{Declaration, UnitName, accept_data_command};
 use super::attachments::{DIGEST_KEY, depends_on_instance};
 use super::detail::WAITS_FOR_DATA;
 use super::jobs::JobReport;
@@ -18,7 +18,6 @@ use super::overview::{Alarm, Overview, UnitView};
 use super::pins::PinView;
 use super::rows::{Drain, Phase, Presence, Role};
 use super::transfers::Transfer;
-use crate::volume_backups::DeclaredSet;
 
 /// The length of a hash in `fleet list-unit-files`.
 const HASH_CHARS: usize = 7;
@@ -132,10 +131,12 @@ fn of_transfer(name: &str, Transfer { from, to, .. }: &Transfer) -> Alarm {
 
 fn of_lost_pin(name: &str, node: &str, problem: &str, table: &Schedule) -> Alarm {
     let message = format!("{name} waits for {node}, to which it is pinned");
-    let text = table.units.get(name).map(|unit| (name, unit.signed.text.as_str()));
+    let declared = table.units.get(name).and_then(|unit| Declaration::read(name, &unit.signed.text));
+    let has_backups = declared.is_some_and(|declared| declared.get(Declaration::BACKUP).is_some());
     // Unpinning would start the service without its data.
-    if let Some(DeclaredSet { name: set, .. }) = DeclaredSet::all(text).first() {
-        let restore = format!("corediscover app -p {} restore {}", set.application(), set.arguments());
+    if let Some(UnitName { application, service, instance }) = UnitName::parse(name).filter(|_| has_backups) {
+        let index = if instance == "1" { String::new() } else { format!(" --index {instance}") };
+        let restore = format!("corediscover app -p {application} restore {service}{index}");
         return alarm(
             message,
             &format!("{problem}. On your workstation, `{restore}` starts it elsewhere from its backup"),

@@ -151,6 +151,8 @@ impl Declaration {
     pub const BUNDLES: &'static str = "Bundles";
     /// Another service of the application that may write to the same data at the same time.
     pub const SHARES_DATA_WITH: &'static str = "SharesDataWith";
+    /// A volume or path that is backed up.
+    pub const BACKUP: &'static str = "Backup";
 
     /// Returns `None` for a unit that `deploy` has not generated.
     pub fn read(name: &str, text: &str) -> Option<Self> {

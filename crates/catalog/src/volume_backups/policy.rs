@@ -13,7 +13,7 @@ pub const RECIPE_FILE: &str = "backup.json";
 /// A file name has at most 255 bytes.
 const PART_BYTES_MAX: usize = 200;
 
-const SOURCE: &str = "Backup";
+const SOURCE: &str = Declaration::BACKUP;
 const INTERVAL: &str = "BackupInterval";
 const PAUSE: &str = "BackupPause";
 const DUMP: &str = "BackupDump";

@@ -218,6 +218,8 @@ mod tests {
 
     use super::*;
 
+    const BACKED_UP: &str = "app.shop.db@1.service";
+
     #[test]
     fn units_with_data_wait_even_for_a_machine_of_the_same_name_and_unfinished_jobs_are_dropped() {
         let put = |(name, options): (&str, &str)| {
@@ -232,21 +234,29 @@ mod tests {
             ("db.service", "StateDirectory=db\n[X-Fleet]\nMachineMetadata=hostname=old"),
             ("cache.service", "StateDirectory=cache\n[X-Fleet]\nPinned=false"),
             ("app.shop.migrate@job-1.service", ""),
+            (BACKED_UP, "[X-Fleet]\nPinned=true\n[X-Application]\nBackup=shop_data\nBackupInterval=900"),
         ];
         let mut saved = Catalog::default();
         saved.apply(1, &Command::Protocol { number: 12 }).result.unwrap();
         let attend = ScheduleCommand::Attend { node: "old".to_owned(), report: Report::default().into() };
-        for (index, command) in (2..).zip([attend, ScheduleCommand::Change(units.map(put).into())]) {
+        let pin = vec![
+            Change::EnablePins,
+            Change::Unpin { name: BACKED_UP.to_owned(), to: Some("old".to_owned()) },
+        ];
+        let commands = [attend, ScheduleCommand::Change(units.map(put).into()), ScheduleCommand::Change(pin)];
+        for (index, command) in (2..).zip(commands) {
             saved.apply(index, &Command::Table(TableCommand::Schedule(command))).result.unwrap();
         }
         let rebuilt = without_machines(&saved).unwrap();
         let table = rebuilt.table::<Schedule>();
         assert!(table.machines.is_empty());
-        assert_eq!(table.units.keys().collect::<Vec<_>>(), ["cache.service", "db.service", "web.service"]);
-        assert_eq!(table.pins.keys().collect::<Vec<_>>(), ["db.service"]);
-        assert!(
-            missing_supplies(table, &table.overview())[0]
-                .contains("fleet move --without-data db.service HOST")
+        assert_eq!(
+            table.units.keys().collect::<Vec<_>>(),
+            [BACKED_UP, "cache.service", "db.service", "web.service"]
         );
+        assert_eq!(table.pins.keys().collect::<Vec<_>>(), [BACKED_UP, "db.service"]);
+        let steps = missing_supplies(table, &table.overview());
+        assert!(steps[0].ends_with("`corediscover app -p shop restore db --at ID`"), "{steps:?}");
+        assert!(steps[1].contains("fleet move --without-data db.service HOST"));
     }
 }

@@ -143,11 +143,10 @@ fn install(assignment: &Assignment) -> anyhow::Result<()> {
         write_atomic(&path, text.as_bytes(), MODE_PUBLIC)?;
     }
     if let Some((timer, cron)) = timer_of(name).zip(schedule_of(name, text)) {
-        let mut text = timer_text(&cron);
         // A timer that outlives the executor would start it again, through the `BindsTo=` of its service.
-        if is_exclusive(&assignment.unit) {
-            text += &format!("\n[Unit]\nBindsTo={SCHEDULER}\nAfter={SCHEDULER}\n");
-        }
+        let binding = is_exclusive(&assignment.unit)
+            .then(|| format!("\n[Unit]\nBindsTo={SCHEDULER}\nAfter={SCHEDULER}\n"));
+        let text = timer_text(&cron) + &binding.unwrap_or_default();
         write_atomic(&Path::new(DIRECTORY).join(timer), text.as_bytes(), MODE_PUBLIC)?;
     }
     tracing::info!(version, "installed {name}");

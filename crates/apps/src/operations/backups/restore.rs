@@ -122,7 +122,7 @@ impl Restorer<'_> {
                 shown = shown.max(total);
             }
             FetchEvent::Skipped(reason) => {
-                warnings.push(format!("another copy was used instead of the one on {reason}"))
+                warnings.push(format!("another copy was used instead of the one on {reason}"));
             }
             FetchEvent::Created(path) => {
                 warnings.push(format!(
