@@ -29,6 +29,7 @@ const OPTIONS: &[&str] = &[
 ];
 /// The format with which `docker inspect` prints the address of a container that is in one network.
 pub(crate) const ADDRESS: &str = "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}";
+const GATEWAY: &str = "{{(index .IPAM.Config 0).Gateway}}";
 
 /// Whether machines can be booted. If not, it prints the reason.
 pub(crate) fn has_image() -> bool {
@@ -56,6 +57,8 @@ impl Network {
 
 pub(crate) struct Machine {
     pub(crate) address: String,
+    /// This computer's address in the machine's network.
+    pub(crate) gateway: String,
     container: String,
     _cleanup: Cleanup,
 }
@@ -74,7 +77,8 @@ impl Machine {
         }
         docker(&["start", &container])?;
         let address = docker(&["inspect", "--format", ADDRESS, &container])?;
-        let machine = Self { address, container, _cleanup: cleanup };
+        let gateway = docker(&["network", "inspect", "--format", GATEWAY, network])?;
+        let machine = Self { address, gateway, container, _cleanup: cleanup };
         machine.run("until systemctl --quiet is-active docker; do sleep 0.2; done").await?;
         machine.run("tar -c -C / tools | docker import - tools").await?;
         Ok(machine)

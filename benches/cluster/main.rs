@@ -85,7 +85,7 @@ const SCALE: &str = "scale";
 struct Arguments {
     seconds: Duration,
     parts: Vec<String>,
-    /// Selects the rows of [`GROWTH`] that contain one of these strings, or the sections of `consul` with these names.
+    /// Selects the rows of [`GROWTH`] and `apps` that contain one of these strings, or the sections of `consul` with these names.
     only: Vec<String>,
 }
 
@@ -144,7 +144,7 @@ async fn bench(arguments: &[String]) -> Result<()> {
             "proxy" => proxy::measure(&place, seconds).await,
             "containers" => containers::measure(&place).await,
             "network" => network::measure(&place, seconds).await,
-            "apps" => apps::measure(&place).await,
+            "apps" => apps::measure(&place, &only).await,
             "placement" => placement::measure(),
             GROWTH => growth::report(&place, seconds, &only).await.map(|()| Vec::new()),
             CHURN => growth::churn::report(&place, seconds).await.map(|()| Vec::new()),
@@ -180,8 +180,10 @@ fn parse(arguments: &[String]) -> Result<Arguments> {
             bail!("unknown part {word}; expected one of {}, {CHURN}, {SCALE}", PARTS.join(", "));
         }
     }
-    if !parsed.only.is_empty() && !parsed.parts.iter().any(|part| part == GROWTH || part == "consul") {
-        bail!("--only selects rows of the parts {GROWTH} and consul; add one of them to the arguments");
+    if !parsed.only.is_empty()
+        && !parsed.parts.iter().any(|part| [GROWTH, "apps", "consul"].contains(&part.as_str()))
+    {
+        bail!("--only selects rows of the parts {GROWTH}, apps and consul; add one of them to the arguments");
     }
     if parsed.parts.is_empty() {
         parsed.parts = PARTS.iter().map(|part| (*part).to_owned()).collect();

@@ -18,7 +18,7 @@ pub(super) async fn measure(network: &Network, tools: &Path, seconds: Duration) 
     std::fs::copy(crate::tools::compose()?, tools.join("docker-compose")).context("cannot copy Compose")?;
     let machines =
         [Machine::boot(network, "host-1", tools).await?, Machine::boot(network, "host-2", tools).await?];
-    form_cluster(&machines).await?;
+    form_cluster(&machines[0], &machines).await?;
     let placement = json!({"constraints": ["node.hostname == host-2"]});
     let server = json!({"image": "tools", "command": format!("{IPERF} --server"), "tmpfs": "/tmp", "deploy": {"placement": placement}});
     write_project(&machines[0], [("server".to_owned(), server)].into_iter().collect()).await?;

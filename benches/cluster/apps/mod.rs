@@ -1,9 +1,10 @@
-//! Measures `deploy` on three secured machines, beside `docker compose up --wait` on one of them.
-//!
-//! The first machine is also the operator's workstation.
+//! Measures `deploy` from a workstation to three secured machines.
 //!
 //! The services are idle, and every machine already has their image. After the deployments, one machine is
 //! killed, and `app ps` is polled until its replicas are healthy elsewhere.
+
+mod deployments;
+mod link;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -16,37 +17,44 @@ use super::place::Sandbox;
 use super::table::{Better, Figure, Row};
 use super::tools;
 
-const SERVICES: usize = 10;
-/// The number is odd, so that the median is a measured time.
-const ROUNDS: usize = 3;
 const GRACE_SECONDS: f64 = 10.0;
-/// The goal of a first deployment, as a multiple of Compose's time.
-const FIRST_GOAL: f64 = 2.0;
-const UNCHANGED_GOAL_SECONDS: f64 = 2.0;
 const RECOVERY_GOAL_SECONDS: f64 = GRACE_SECONDS + 10.0;
-const COMPOSE_UP: &str = "docker-compose -p peer up --wait";
+const RECOVERY_SERVICES: usize = 10;
+const RECOVERY: &str = "machine killed → its replicas are healthy again";
 /// With access to a local Docker, `deploy` would push that image instead of using the one that the machines have.
 pub(crate) const DEPLOY: &str = "DOCKER_HOST=unix:///nonexistent corediscover deploy";
 
-pub(crate) async fn measure(place: &Sandbox) -> Result<Vec<Row>> {
+/// Unless `only` is empty, it selects the rows whose title contains one of its strings.
+pub(crate) async fn measure(place: &Sandbox, only: &[String]) -> Result<Vec<Row>> {
     if !machine::has_image() {
         return Ok(Vec::new());
     }
+    let is_selected = |title: &str| only.is_empty() || only.iter().any(|part| title.contains(part));
     let (tools, network) = (pack_tools(place)?, Network::create()?);
+    let workstation = Machine::boot(&network, "workstation", &tools).await?;
     let machines = [
         Machine::boot(&network, "host-1", &tools).await?,
         Machine::boot(&network, "host-2", &tools).await?,
         Machine::boot(&network, "host-3", &tools).await?,
     ];
-    form_cluster(&machines).await?;
-    let [workstation, _, victim] = &machines;
+    form_cluster(&workstation, &machines).await?;
+    let mut rows = Vec::new();
+    for case in deployments::CASES.iter().filter(|case| is_selected(&case.to_string())) {
+        rows.extend(deployments::compare(&workstation, &machines, case).await?);
+    }
+    if is_selected(deployments::BUILT) {
+        rows.extend(deployments::rebuild(&workstation, &machines).await?);
+    }
+    if is_selected(RECOVERY) {
+        rows.push(recover(&workstation, &machines).await?);
+    }
+    Ok(rows)
+}
+
+fn idle_services(count: usize) -> Map<String, Value> {
     let service =
         json!({"image": "tools", "command": ["/tools/busybox", "sleep", "1d"], "stop_grace_period": "0s"});
-    write_project(workstation, (0..SERVICES).map(|number| (format!("s{number}"), service.clone())).collect())
-        .await?;
-    let mut rows = compare(workstation).await?;
-    rows.push(recover(workstation, victim).await?);
-    Ok(rows)
+    (0..count).map(|number| (format!("s{number}"), service.clone())).collect()
 }
 
 fn pack_tools(place: &Sandbox) -> Result<PathBuf> {
@@ -56,9 +64,7 @@ fn pack_tools(place: &Sandbox) -> Result<PathBuf> {
     Ok(dir)
 }
 
-/// The first machine becomes the workstation.
-pub(crate) async fn form_cluster(machines: &[Machine]) -> Result<()> {
-    let workstation = &machines[0];
+pub(crate) async fn form_cluster(workstation: &Machine, machines: &[Machine]) -> Result<()> {
     let key =
         workstation.run("ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519; cat ~/.ssh/*.pub").await?;
     for machine in machines {
@@ -72,52 +78,17 @@ pub(crate) async fn form_cluster(machines: &[Machine]) -> Result<()> {
 
 pub(crate) async fn write_project(workstation: &Machine, services: Map<String, Value>) -> Result<()> {
     let file = json!({"name": "bench", "services": services}).to_string();
-    let install = r#"ln -s /tools/docker-compose /usr/local/bin; echo "$1" >compose.yaml"#;
+    let install = r#"ln -sf /tools/docker-compose /usr/local/bin; echo "$1" >compose.yaml"#;
     workstation.run_with(install, &[&file], TIMEOUT).await.map(drop)
 }
 
-async fn seconds(machine: &Machine, script: &str) -> Result<f64> {
-    let begin = Instant::now();
-    machine.run(script).await?;
-    Ok(begin.elapsed().as_secs_f64())
-}
-
-async fn compare(workstation: &Machine) -> Result<Vec<Row>> {
-    let [mut first, mut unchanged, mut peer_first, mut peer_unchanged] = [const { Vec::new() }; 4];
-    for _ in 0..ROUNDS {
-        peer_first.push(seconds(workstation, COMPOSE_UP).await?);
-        peer_unchanged.push(seconds(workstation, COMPOSE_UP).await?);
-        workstation.run("docker-compose -p peer down").await?;
-        first.push(seconds(workstation, DEPLOY).await?);
-        unchanged.push(seconds(workstation, DEPLOY).await?);
-        workstation.run("corediscover app rm").await?;
-    }
-    let row = |kind: &str, ours: &mut [f64], peer: Figure, goal: f64| Row {
-        what: format!("{kind} deployment of {SERVICES} services: median"),
-        unit: "s",
-        better: Better::Less,
-        ours: Figure::median("", ours),
-        peers: vec![peer],
-        goal: Some(goal),
-    };
-    let peer_first = Figure::median("Compose", &mut peer_first);
-    let first_goal = peer_first.value * FIRST_GOAL;
-    Ok(vec![
-        row("first", &mut first, peer_first, first_goal),
-        row(
-            "unchanged",
-            &mut unchanged,
-            Figure::median("Compose", &mut peer_unchanged),
-            UNCHANGED_GOAL_SECONDS,
-        ),
-    ])
-}
-
 /// Measures the time from a machine's death until its replicas are healthy on the other machines.
-async fn recover(workstation: &Machine, victim: &Machine) -> Result<Row> {
+async fn recover(workstation: &Machine, [survivor, _, victim]: &[Machine; 3]) -> Result<Row> {
+    workstation.run("rm -f ~/.ssh/config").await?;
+    write_project(workstation, idle_services(RECOVERY_SERVICES)).await?;
     workstation.run(DEPLOY).await?;
     let name = victim.run("hostname").await?;
-    let list = format!("corediscover app --machines core@{} -p bench ps --json", workstation.address);
+    let list = format!("corediscover app --machines core@{} -p bench ps --json", survivor.address);
     let replicas = async || anyhow::Ok(serde_json::from_str::<Vec<Value>>(&workstation.run(&list).await?)?);
     ensure!(replicas().await?.iter().any(|row| row["machine"] == name), "{name} runs no replica");
     victim.kill()?;
@@ -128,7 +99,7 @@ async fn recover(workstation: &Machine, victim: &Machine) -> Result<Row> {
         ensure!(begin.elapsed() < TIMEOUT, "the replicas of {name} have not returned after {TIMEOUT:?}");
     }
     Ok(Row {
-        what: format!("machine killed → its replicas are healthy again, grace period {GRACE_SECONDS} s"),
+        what: format!("{RECOVERY}, grace period {GRACE_SECONDS} s"),
         unit: "s",
         better: Better::Less,
         ours: Figure::new("", begin.elapsed().as_secs_f64()),
