@@ -26,12 +26,12 @@ impl Machine {
     /// If the connection is lost or the program times out.
     pub fn run_api_client(&self, words: &[&str], input: &[u8]) -> anyhow::Result<Answer> {
         let (words, token) = self.connection.with_token(words);
-        let words = if self.may_be_root() { self.words_as_root(&words) } else { words };
-        self.connection.run_within(
-            &words,
-            &[&token[..], input].concat(),
-            Some(self.connection.query_timeout()),
-        )
+        let (input, limit) = ([&token[..], input].concat(), Some(self.connection.query_timeout()));
+        if self.may_be_root() {
+            self.run_as_root_within(&words, &input, limit)
+        } else {
+            self.connection.run_within(&words, &input, limit)
+        }
     }
 
     /// Runs a corediscover subcommand against the machine's agent.

@@ -47,6 +47,7 @@ pub mod up;
 mod wan;
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use corediscover_base::shell::quote;
@@ -124,7 +125,22 @@ impl Machine {
     /// # Errors
     /// If the connection is lost. A failure of the command itself is reported in the result.
     pub fn run_as_root(&self, words: &[&str], input: &[u8]) -> anyhow::Result<Answer> {
-        self.connection.run(&self.words_as_root(words), input)
+        self.run_as_root_within(words, input, None)
+    }
+
+    fn run_as_root_within(
+        &self,
+        words: &[&str],
+        input: &[u8],
+        limit: Option<Duration>,
+    ) -> anyhow::Result<Answer> {
+        let in_runner = self.connection.run_in_runner(words, input, limit);
+        in_runner.unwrap_or_else(|| self.connection.run_within(&self.words_as_root(words), input, limit))
+    }
+
+    /// Makes later programs that run as root share one SSH session, if the user and the machine's release allow that.
+    fn start_runner(&self) {
+        self.connection.start_runner(&self.words_as_root(&[self.program(), "operator", "run-programs"]));
     }
 
     /// Prefixes the command with sudo unless the SSH user is root.
@@ -138,7 +154,7 @@ impl Machine {
     /// # Errors
     /// If this user is not root, and sudo is missing or requires a password.
     pub fn check_root(&self) -> anyhow::Result<()> {
-        if self.survey.user == 0 {
+        if self.survey.user == 0 || self.connection.has_runner() {
             return Ok(());
         }
         // The error output is matched below, so it must not be localised.

@@ -15,7 +15,7 @@ impl Machine {
     /// # Errors
     /// If the connection is lost or the program times out.
     pub fn query_as_root(&self, words: &[&str]) -> anyhow::Result<Answer> {
-        self.connection.look(&self.words_as_root(words))
+        self.run_as_root_within(words, &[], Some(self.connection.query_timeout()))
     }
 
     /// Streams `input` to a program, and its standard output to `sink`. The result has the start of its standard error.

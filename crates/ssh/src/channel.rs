@@ -15,7 +15,7 @@ pub(super) const CHUNK_BYTES: usize = 32 << 10;
 /// Maximum time to wait on the socket before its state is checked again.
 const POLL_WAIT: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };
 /// A shell reports a process killed by a signal as this exit code plus the signal's number.
-const ENDED_BY_SIGNAL: i32 = 128;
+pub(super) const ENDED_BY_SIGNAL: i32 = 128;
 /// The exit code, as in ssh(1), for a signal that sshd does not name, such as SIGBUS.
 const ENDED_BY_UNKNOWN_SIGNAL: i32 = 255;
 
@@ -33,7 +33,7 @@ const TIMED_OUT: i32 = -9;
 pub struct Lost;
 
 /// Hint for [`Lost`].
-const LOST_ADVICE: &str = "this is normal after a reboot or power-off; otherwise check on the machine whether the command \
+pub(super) const LOST_ADVICE: &str = "this is normal after a reboot or power-off; otherwise check on the machine whether the command \
                            has finished, or run it again";
 
 /// Hint for [`Lost`] after a timeout.

@@ -17,7 +17,7 @@ use super::input::Input;
 use super::{Answer, Connection};
 
 /// Maximum size of a command's output. Units and journals are much smaller.
-const OUTPUT_BYTES_MAX: usize = 64 << 20;
+pub(super) const OUTPUT_BYTES_MAX: usize = 64 << 20;
 /// libssh2's error if the machine refuses a channel (`LIBSSH2_ERROR_CHANNEL_FAILURE`).
 const REFUSED: i32 = -21;
 /// How long to retry a refused channel. With `MaxSessions 1`, sshd needs a moment to release the previous one.
@@ -32,6 +32,18 @@ pub enum Stream {
     Stdout,
     /// Standard error.
     Stderr,
+}
+
+pub(super) fn check_output_size(bytes: usize) -> anyhow::Result<()> {
+    anyhow::ensure!(bytes <= OUTPUT_BYTES_MAX, "the command's output exceeds {OUTPUT_BYTES_MAX} bytes");
+    Ok(())
+}
+
+pub(super) fn timed_out(limit: Duration) -> anyhow::Error {
+    fault(
+        format!("the login succeeded, but the machine did not respond within {limit:?}"),
+        "the machine may be busy or have a broken disk; use --timeout 1m to wait longer",
+    )
 }
 
 impl Connection {
@@ -64,9 +76,7 @@ impl Connection {
         let mut output = Answer { stdout: Vec::new(), stderr: Vec::new(), code: 0 };
         output.code = self.run_streaming(words, input, limit, &mut |from, bytes| {
             let kept = if from == Stream::Stdout { &mut output.stdout } else { &mut output.stderr };
-            if kept.len() + bytes.len() > OUTPUT_BYTES_MAX {
-                bail!("the command's output exceeds {OUTPUT_BYTES_MAX} bytes");
-            }
+            check_output_size(kept.len() + bytes.len())?;
             kept.extend_from_slice(bytes);
             Ok(())
         })?;
@@ -140,7 +150,11 @@ impl Connection {
                 Err(error) if error.code() != ErrorCode::Session(REFUSED) => {
                     return or_lost(Err(error));
                 }
-                Err(_) if begun.elapsed() < REFUSED_MAX => std::thread::sleep(REFUSED_WAIT),
+                Err(_) if begun.elapsed() < REFUSED_MAX => {
+                    // The runner may have the only session that sshd allows.
+                    self.runner.stop();
+                    std::thread::sleep(REFUSED_WAIT);
+                }
                 Err(error) => {
                     return Err(error)
                         .context("the login succeeded, but the machine refuses to open a session")
@@ -152,7 +166,7 @@ impl Connection {
         }
     }
 
-    fn start(&self, command: &str) -> anyhow::Result<Channel> {
+    pub(super) fn start(&self, command: &str) -> anyhow::Result<Channel> {
         let _paused = self.keepalive.pause();
         let mut channel = self.open_channel()?;
         granted(channel.exec(command), "the machine refused to run the command")?;
@@ -193,10 +207,7 @@ impl Connection {
                 bail!("the command was interrupted");
             }
             if let Some(limit) = limit.filter(|limit| begun.elapsed() >= *limit) {
-                return Err(fault(
-                    format!("the login succeeded, but the machine did not respond within {limit:?}"),
-                    "the machine may be busy or have a broken disk; use --timeout 1m to wait longer",
-                ));
+                return Err(timed_out(limit));
             }
             // Reading one stream can queue data of the other, which the socket then no longer signals.
             let has_queued =

@@ -16,6 +16,7 @@ use super::keepalive::Keepalive;
 use super::login::log_in;
 use super::login_key::LoginKey;
 use super::offers;
+use super::runner::Runner;
 use super::settings::Settings;
 use super::transport::{JumpHost, LastHop, Transport};
 use crate::model::machines::Target;
@@ -37,7 +38,8 @@ static NEXT_LOGIN: AtomicUsize = AtomicUsize::new(0);
 
 /// An authenticated SSH connection.
 pub struct Connection {
-    /// This field is dropped first, so that the session is closed while its transport still exists.
+    // The first fields have handles of the session, which must be closed while its transport still exists.
+    pub(super) runner: Runner,
     pub(super) keepalive: Keepalive,
     pub(super) session: Session,
     /// The underlying transport.
@@ -148,6 +150,7 @@ impl Connection {
         let (user, token) = (route.user.clone(), settings.token.clone());
         let keepalive = Keepalive::start(&session)?;
         Ok(Self {
+            runner: Runner::default(),
             keepalive,
             session,
             transport,

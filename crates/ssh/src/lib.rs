@@ -8,7 +8,8 @@
 //! 4. `login` authenticates with ssh-agent or with the key files that `identity` finds.
 //!
 //! On an open connection, `command` runs programs, `terminal` runs an interactive shell, and `agent_api` queries the
-//! machine's corediscover agent. `keepalive` keeps it open in between. [`model`] is pure: it uses no I/O or clock.
+//! machine's corediscover agent. The [`runner`] runs many short programs in one session, and `keepalive` keeps the
+//! connection open in between. [`model`] is pure: it uses no I/O or clock.
 
 mod agent_api;
 mod channel;
@@ -27,6 +28,7 @@ mod offers;
 mod output;
 mod passphrase;
 mod refusal;
+pub mod runner;
 mod settings;
 mod terminal;
 mod transport;

@@ -1,5 +1,7 @@
 //! The SSH connections through which another crate works with a cluster that has the scheduler.
 
+use std::sync::OnceLock;
+
 use corediscover_base::shell::command_line;
 use corediscover_catalog::schedule::SIGNERS_FILE;
 use corediscover_catalog::schedule::overview::Overview;
@@ -18,11 +20,12 @@ use super::expected::refuse_moved;
 use super::machines::MachineOptions;
 use super::push::{self, LocalImage};
 use super::{locate, ssh};
-use crate::Machine;
+use crate::{Machine, on_all};
 
 pub struct Session<'a> {
     pub options: &'a MachineOptions,
     fleet: Fleet,
+    signers: OnceLock<Vec<Signer>>,
 }
 
 impl<'a> Session<'a> {
@@ -52,7 +55,8 @@ impl<'a> Session<'a> {
         if !fleet.failed.is_empty() {
             output.note(&format!("note: continuing without {}", fleet.failed.join(", ")));
         }
-        Ok(Self { options, fleet })
+        start_runners(&fleet.machines);
+        Ok(Self { options, fleet, signers: OnceLock::new() })
     }
 
     /// Also connects to the working machines of the cluster that are not listed.
@@ -61,7 +65,10 @@ impl<'a> Session<'a> {
         let online = overview.machines.keys().filter(|node| is_online(overview, node));
         let missing: Vec<String> =
             online.filter(|node| self.machine(overview, node).is_none()).cloned().collect();
-        locate::connect(&mut self.fleet, self.options, overview, &[], &missing, output)
+        let listed = self.fleet.machines.len();
+        locate::connect(&mut self.fleet, self.options, overview, &[], &missing, output)?;
+        start_runners(&self.fleet.machines[listed..]);
+        Ok(())
     }
 
     pub(super) fn into_fleet(self) -> Fleet {
@@ -98,9 +105,13 @@ impl<'a> Session<'a> {
 
     /// The keys that may sign units. They are read from a machine's disk, because the scheduler's table is not trusted.
     pub fn signers(&self) -> anyhow::Result<Vec<Signer>> {
+        if let Some(signers) = self.signers.get() {
+            return Ok(signers.clone());
+        }
         let machine = &self.fleet.machines[0];
-        parse_file(&machine.read_signers()?)
-            .map_err(|error| anyhow::anyhow!("{}: {SIGNERS_FILE}: {error}", machine.target.name))
+        let signers = parse_file(&machine.read_signers()?)
+            .map_err(|error| anyhow::anyhow!("{}: {SIGNERS_FILE}: {error}", machine.target.name))?;
+        Ok(self.signers.get_or_init(|| signers).clone())
     }
 
     /// The DNS domain of the cluster.
@@ -119,6 +130,10 @@ impl<'a> Session<'a> {
         );
         Ok(())
     }
+}
+
+fn start_runners(machines: &[Machine]) {
+    on_all(machines, Machine::start_runner, |_, ()| {});
 }
 
 impl Machine {

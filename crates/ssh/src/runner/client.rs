@@ -1,0 +1,123 @@
+//! The workstation's end of the runner's session.
+
+use std::io::{self, BufReader, Read};
+use std::os::fd::OwnedFd;
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use corediscover_base::shell::command_line;
+use corediscover_host::hint::{WithHint as _, advise};
+use parking_lot::Mutex;
+use rustix::net::{Shutdown, shutdown};
+use ssh2::Channel;
+
+use super::{GREETING, Request, Response, read_bytes, read_line, write_message};
+use crate::channel::{LOST_ADVICE, Lost};
+use crate::command::{check_output_size, timed_out};
+use crate::{Answer, Connection};
+
+/// A connection's runner, if it has one.
+#[derive(Default)]
+pub(crate) struct Runner(Mutex<Option<Running>>);
+
+struct Running {
+    channel: Channel,
+    /// The connection's socket.
+    socket: OwnedFd,
+}
+
+impl Runner {
+    pub(crate) fn stop(&self) {
+        *self.0.lock() = None;
+    }
+}
+
+impl Drop for Runner {
+    /// Ends the whole connection first, because closing the channel would wait for a machine that may be dead.
+    fn drop(&mut self) {
+        if let Some(Running { socket, .. }) = self.0.get_mut() {
+            // This fails only if the connection has ended already.
+            shutdown(socket, Shutdown::Both).ok();
+        }
+    }
+}
+
+impl Running {
+    fn exchange(&mut self, words: &[&str], input: &[u8], limit: Option<Duration>) -> anyhow::Result<Answer> {
+        let words = words.iter().map(|word| (*word).to_owned()).collect();
+        let sent = write_message(&mut self.channel, &Request { words, input_bytes: input.len() }, &[input]);
+        sent.context(Lost).hint(LOST_ADVICE)?;
+        let explain = |error: io::Error| match limit {
+            Some(limit) if error.kind() == io::ErrorKind::TimedOut => timed_out(limit),
+            _ => advise(anyhow::Error::new(error).context(Lost), LOST_ADVICE),
+        };
+        let mut reader = BufReader::new(Patient::new(&mut self.channel, limit));
+        let Response { code, stdout_bytes, stderr_bytes } = read_line(&mut reader).map_err(explain)?;
+        check_output_size(stdout_bytes.max(stderr_bytes))?;
+        let stdout = read_bytes(&mut reader, stdout_bytes).map_err(explain)?;
+        let stderr = read_bytes(&mut reader, stderr_bytes).map_err(explain)?;
+        Ok(Answer { stdout, stderr, code })
+    }
+}
+
+/// Repeats a read after the session's timeout, because a program such as `docker pull` may run for much longer.
+struct Patient<'a> {
+    channel: &'a mut Channel,
+    deadline: Option<Instant>,
+}
+
+impl<'a> Patient<'a> {
+    fn new(channel: &'a mut Channel, limit: Option<Duration>) -> Self {
+        Self { channel, deadline: limit.and_then(|limit| Instant::now().checked_add(limit)) }
+    }
+}
+
+impl Read for Patient<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        loop {
+            match self.channel.read(buffer) {
+                Err(error)
+                    if error.kind() == io::ErrorKind::TimedOut
+                        && self.deadline.is_none_or(|deadline| Instant::now() < deadline) => {}
+                result => return result,
+            }
+        }
+    }
+}
+
+impl Connection {
+    /// Starts the runner with these words. If that fails, as with an earlier release, the connection has none.
+    pub fn start_runner(&self, words: &[&str]) {
+        let start = || {
+            let _paused = self.keepalive.pause();
+            let mut channel = self.start(&command_line(words))?;
+            let mut greeting = [0; GREETING.len()];
+            channel.read_exact(&mut greeting)?;
+            anyhow::ensure!(greeting == GREETING, "the command is not a runner");
+            Ok(Running { channel, socket: self.transport.socket.try_clone()? })
+        };
+        let runner = start().ok();
+        *self.runner.0.lock() = runner;
+    }
+
+    /// Whether a runner has started, and has neither failed nor made room for another session since.
+    pub fn has_runner(&self) -> bool {
+        self.runner.0.lock().is_some()
+    }
+
+    /// Like [`Connection::run_within`], but as the runner's user. Returns `None` if there is no runner.
+    pub fn run_in_runner(
+        &self,
+        words: &[&str],
+        input: &[u8],
+        limit: Option<Duration>,
+    ) -> Option<anyhow::Result<Answer>> {
+        let (mut runner, _paused) = (self.runner.0.lock(), self.keepalive.pause());
+        let result = runner.as_mut()?.exchange(words, input, limit);
+        // The rest of this response would be taken for the next one.
+        if result.is_err() {
+            *runner = None;
+        }
+        Some(result)
+    }
+}
