@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::model::job_runs::JobRuns;
 use crate::model::run_status::RunStatus;
 
-const STATUS_DIRECTORY: &str = "/run/corediscover-runs";
+pub(crate) const STATUS_DIRECTORY: &str = "/run/corediscover-runs";
 const FORMAT: Format = Format::new(1);
 
 /// Shows that a unit may have a container on this machine.

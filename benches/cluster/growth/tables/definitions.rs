@@ -64,6 +64,7 @@ pub(super) const UNITS: DataSet = DataSet {
         flat("GET scheduler/previous?name=web@$last.service", "[]"),
         flat("GET scheduler/salts?name=web@$last.service", "{}"),
         linear("GET agent/scheduler/images", "{}"),
+        flat("GET agent/scheduler/index", ""),
         flat(RESTART_UNIT, "true"),
         flat(HEARTBEAT, "Epoch"),
         flat("DELETE agent/scheduler", "").before(&[HEARTBEAT]),

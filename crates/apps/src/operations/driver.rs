@@ -18,6 +18,7 @@ use crate::model::rollout::{Failure, Order, Rollout, Tick, Waiting};
 use crate::model::stopping::is_stopped;
 use crate::model::summary::{is_outdated, label};
 
+/// The longest time between two overviews.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A delay is explained after this time.
 const QUIET_TIME: Duration = Duration::from_secs(10);
@@ -53,6 +54,7 @@ impl Driver<'_, '_> {
     ) -> anyhow::Result<Option<Failure>> {
         let begin = self.remote.process.now();
         let (mut inspected, mut shown) = (begin, Shown::default());
+        let mut is_waiting = false;
         while !rollout.is_done() {
             if self.interruption.is_pending() {
                 return Err(fault(
@@ -60,7 +62,7 @@ impl Driver<'_, '_> {
                     "everything that has started keeps running. Repeat the command to finish it",
                 ));
             }
-            let overview = self.overview()?;
+            let overview = self.overview(is_waiting)?;
             self.stored.renew(self.remote)?;
             observe(&overview)?;
             let mut tick = Tick::default();
@@ -85,24 +87,22 @@ impl Driver<'_, '_> {
                     return Ok(Some(failure));
                 }
             }
-            if overview.unplanned || !tick.waiting.is_empty() {
-                self.remote.process.sleep(POLL_INTERVAL);
-            }
+            is_waiting = overview.unplanned || !tick.waiting.is_empty();
         }
         Ok(None)
     }
 
     /// An election must not end a deployment.
-    fn overview(&self) -> anyhow::Result<Overview> {
-        let begin = self.remote.process.now();
-        loop {
-            match self.remote.cluster.overview() {
-                Err(_) if self.remote.process.since(begin) < RETRY_TIME => {
-                    self.remote.process.sleep(Duration::from_secs(1));
-                }
-                other => return other,
-            }
+    fn overview(&self, awaits_change: bool) -> anyhow::Result<Overview> {
+        let Remote { cluster, process, .. } = self.remote;
+        let begin = process.now();
+        let mut result =
+            if awaits_change { cluster.next_overview(POLL_INTERVAL) } else { cluster.overview() };
+        while result.is_err() && process.since(begin) < RETRY_TIME {
+            process.sleep(Duration::from_secs(1));
+            result = cluster.overview();
         }
+        result
     }
 
     /// Records each finished job before its unit is destroyed, so that no interruption makes it run again.

@@ -74,6 +74,7 @@ pub const SALTS_PATH: &str = "/v1/scheduler/salts";
 /// The routes for the executor on the agent's own machine.
 pub const MACHINE_PATH: &str = "/v1/agent/scheduler";
 pub const ATTACHMENTS_PATH: &str = "/v1/agent/scheduler/attachments";
+pub const INDEX_PATH: &str = "/v1/agent/scheduler/index";
 pub const IMAGES_PATH: &str = "/v1/agent/scheduler/images";
 
 /// The keys that may sign the units of a machine.

@@ -37,6 +37,11 @@ impl Transport for SshRelay<'_> {
         result
     }
 
+    /// The runner and the blocking query came with the same release.
+    fn can_block(&self) -> bool {
+        self.machines.get(self.last.get()).is_some_and(|machine| machine.connection.has_runner())
+    }
+
     fn identify(&self, host: &str) -> Option<HostIdentity> {
         let survey = &self.machines.iter().find(|machine| machine.target.name == host)?.survey;
         Some(HostIdentity { machine_id: survey.machine_id.clone(), node: survey.node_name() })

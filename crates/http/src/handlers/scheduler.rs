@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use corediscover_agent_core::handle::{Blocking, Order, OrderReply, ProposeError, ReadMode};
 use corediscover_base::protocol;
@@ -26,6 +27,8 @@ use crate::message::response::{ApiResponse, ReadMeta};
 
 /// From this protocol version on, agents withhold the logs of units, and executors can install templates.
 const LOGS_AND_TEMPLATES: u32 = 10;
+/// Every change of the table wakes all executors. This delay limits the leader's load to 100 of them a second.
+const INDEX_DELAY_PER_MEMBER: Duration = Duration::from_millis(10);
 
 pub(crate) async fn state(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     respond(api, request, ScheduleQuery::Overview).await
@@ -63,6 +66,17 @@ pub(crate) async fn images(api: &Api, _request: &Request) -> Result<ApiResponse,
         ScheduleRows::Images(images) => ApiResponse::value(&images),
         _ => Err(unexpected()),
     }
+}
+
+pub(crate) async fn index(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
+    let options = request.read_options(&api.agent.identity)?;
+    let blocking = (options.index > 0).then_some(Blocking { index: options.index, wait: options.wait });
+    if blocking.is_some() {
+        let members = u32::try_from(api.agent.members.members().len()).unwrap_or(u32::MAX);
+        tokio::time::sleep(INDEX_DELAY_PER_MEMBER.saturating_mul(members).min(options.wait)).await;
+    }
+    let (_, meta) = read(api, ScheduleQuery::Count, options.mode, blocking).await?;
+    Ok(ApiResponse::value(&meta.index)?.meta(meta))
 }
 
 fn names(request: &Request) -> Result<BTreeSet<String>, HttpError> {

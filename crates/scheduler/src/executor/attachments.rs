@@ -83,6 +83,11 @@ impl Fetcher {
         });
     }
 
+    /// See [`Jobs::finish`].
+    pub(super) async fn finish(&mut self) {
+        self.jobs.finish().await;
+    }
+
     fn activate(&mut self, installed: &Digests) {
         for (unit, digest) in installed {
             if let Err(error) = self.store.activate(unit, digest) {

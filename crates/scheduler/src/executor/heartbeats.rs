@@ -2,15 +2,21 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use corediscover_catalog::schedule::messages::{Heartbeat, Plan, Report};
-use corediscover_catalog::schedule::{HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, LEASE, MACHINE_PATH};
-use corediscover_client::Client;
-use tokio::sync::watch;
-use tokio::time::{Instant, timeout, timeout_at};
+use corediscover_catalog::schedule::{
+    HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, INDEX_PATH, LEASE, MACHINE_PATH,
+};
+use corediscover_client::{Client, Reply};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::ErrorLog;
+
+const INDEX_WAIT: Duration = Duration::from_mins(1);
+const INDEX_RETRY: Duration = Duration::from_secs(5);
 
 /// The result of the last successful heartbeat. A lease is valid only together with its plan.
 #[derive(Clone, Default)]
@@ -28,8 +34,39 @@ impl Contact {
 
 pub(super) async fn send(
     client: &Client,
+    reports: watch::Receiver<Option<Report>>,
+    contact: watch::Sender<Contact>,
+) -> Infallible {
+    let table_changed = Notify::new();
+    tokio::select! {
+        never = follow_table(client, &table_changed) => never,
+        never = repeat(client, reports, contact, &table_changed) => never,
+    }
+}
+
+/// The plan arrives only with a heartbeat, so errors merely delay it. The heartbeats log them.
+async fn follow_table(client: &Client, changed: &Notify) -> Infallible {
+    let (mut index, wait) = (0, format!("{}s", INDEX_WAIT.as_secs()));
+    loop {
+        let last = index.to_string();
+        let query = [("index", last.as_str()), ("wait", wait.as_str())];
+        let reply = client.get_blocking(INDEX_PATH, &query, INDEX_WAIT).await.and_then(Reply::accepted);
+        match reply.ok().and_then(|reply| reply.index()) {
+            Some(next) if next != index => {
+                index = next;
+                changed.notify_one();
+            }
+            Some(_) => {}
+            None => sleep(INDEX_RETRY).await,
+        }
+    }
+}
+
+async fn repeat(
+    client: &Client,
     mut reports: watch::Receiver<Option<Report>>,
     contact: watch::Sender<Contact>,
+    table_changed: &Notify,
 ) -> Infallible {
     let mut log = ErrorLog::default();
     loop {
@@ -45,8 +82,11 @@ pub(super) async fn send(
                 is_new
             });
         }
-        // A changed report is sent at once.
-        drop(timeout_at(sent + HEARTBEAT_INTERVAL, reports.changed()).await);
+        tokio::select! {
+            () = sleep_until(sent + HEARTBEAT_INTERVAL) => {}
+            _ = reports.changed() => {}
+            () = table_changed.notified() => {}
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use corediscover_base::metadata::{Metadata, parse_pairs};
@@ -15,14 +16,16 @@ use corediscover_catalog::schedule::inventory::{
 use corediscover_catalog::schedule::jobs;
 use corediscover_catalog::schedule::messages::{Assignment, Health, Plan, Report};
 use corediscover_catalog::schedule::signer::Signer;
-use corediscover_catalog::schedule::{LEASE, METADATA_FILE, SIGNERS_FILE, STATE_DIRECTORY};
+use corediscover_catalog::schedule::{
+    HEARTBEAT_INTERVAL, LEASE, METADATA_FILE, SIGNERS_FILE, STATE_DIRECTORY,
+};
 use corediscover_client::Client;
 use corediscover_host::files::read_text;
 use corediscover_host::hint::causes;
 use corediscover_host::interfaces;
 use corediscover_host::machine_id;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::attachments::Fetcher;
 use super::file_store::Digests;
@@ -33,13 +36,16 @@ use super::jobs::Jobs;
 use super::logs::Logs;
 use super::observer::Observer;
 use super::trust::{Trust, read_signers};
+use super::unit_events::UnitEvents;
 use super::unit_files::{self, UnitFiles};
 use super::upkeep::{LocalUnit, LocalUnits};
-use super::{ErrorLog, kill, local_services, logins, markers, memory, systemd};
+use super::{BUSY_INTERVAL, ErrorLog, kill, local_services, logins, markers, memory, systemd};
 use crate::model::attach::seal::attachment_digest;
 use crate::model::executor::{Availability, Executor, Fence, ImageRequest, Inputs, Installed, Observed};
 use crate::run_files;
 
+/// Units that start together cause many events, and a step costs more with each unit.
+const DEBOUNCE: Duration = Duration::from_millis(32);
 /// Every heartbeat contains the metadata.
 const METADATA_BYTES_MAX: usize = 8 << 10;
 
@@ -62,6 +68,7 @@ pub(super) struct Machine<'a> {
     executor: Executor,
     fence: Fence,
     observer: Observer,
+    events: UnitEvents,
     images: Jobs<ImageRequest, ()>,
     preparations: Jobs<ImageRequest, Availability>,
     image_list: &'a Arc<ImageList>,
@@ -118,6 +125,7 @@ impl<'a> Machine<'a> {
             executor: Executor::resume(saved.clone()).with_preparation(),
             fence: Fence::default(),
             observer: Observer::default(),
+            events: UnitEvents::open(),
             images: Jobs::default(),
             preparations: Jobs::default(),
             image_list,
@@ -133,10 +141,25 @@ impl<'a> Machine<'a> {
         })
     }
 
-    pub(super) fn is_busy(&self) -> bool {
-        let is_checking =
-            self.executor.preparations(self.began.elapsed()).iter().any(|request| !request.must_pull);
-        (self.executor.is_busy() || self.fetcher.is_busy || is_checking) && self.report.problem.is_none()
+    /// Waits until the next step is likely to make progress, and at most for a heartbeat's interval.
+    pub(super) async fn until_next_step(&mut self) {
+        // A step that has failed would fail again at once.
+        if self.report.problem.is_some() {
+            return sleep(HEARTBEAT_INTERVAL).await;
+        }
+        let now = self.began.elapsed();
+        let is_checking = self.executor.preparations(now).iter().any(|request| !request.must_pull);
+        let is_busy = self.executor.is_busy() || self.fetcher.is_busy || is_checking;
+        let interval = if is_busy { BUSY_INTERVAL } else { HEARTBEAT_INTERVAL };
+        let delay = self.executor.time_to_progress(now).map_or(interval, |time| time.min(interval));
+        tokio::select! {
+            () = sleep(delay) => {}
+            () = self.events.next() => {}
+            () = self.fetcher.finish() => {}
+            () = self.preparations.finish() => {}
+            () = self.images.finish() => {}
+        }
+        sleep(DEBOUNCE).await;
     }
 
     /// Returns `None` until the machine has a plan.

@@ -22,6 +22,7 @@ mod systemd;
 #[cfg(test)]
 mod tests;
 mod trust;
+mod unit_events;
 mod unit_files;
 mod upkeep;
 
@@ -40,7 +41,7 @@ use corediscover_client::Client;
 use corediscover_host::files::{MODE_PUBLIC, write_atomic};
 use corediscover_host::hint::causes;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use self::heartbeats::Contact;
 use self::image_list::ImageList;
@@ -49,7 +50,7 @@ use self::unit_files::UnitFiles;
 use crate::model::volumes;
 use crate::{guard, run_files};
 
-/// The delay between steps while a unit is changing.
+/// The longest delay between steps while a unit is changing.
 const BUSY_INTERVAL: Duration = Duration::from_millis(256);
 
 /// Runs the executor. `first_signers` are used only if the machine has no `allowed_signers` file.
@@ -84,10 +85,9 @@ pub async fn run(client: &Client, first_signers: &[Signer]) -> anyhow::Result<In
             let units = machine.local_units();
             local_units.send_if_modified(|last| std::mem::replace(last, units.clone()) != units);
             reports.send_if_modified(|last| last.replace(report.clone()) != Some(report));
-            let interval = if machine.is_busy() { BUSY_INTERVAL } else { HEARTBEAT_INTERVAL };
-            // Only a new plan or a change of the machine's images ends the delay early.
             tokio::select! {
-                _ = timeout(interval, contacts.changed()) => {}
+                () = machine.until_next_step() => {}
+                _ = contacts.changed() => {}
                 _ = images.changed() => {}
             }
         }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::systemd;
 use crate::model::executor::Observed;
 
-const INVOCATIONS: &str = "/run/systemd/units";
+pub(super) const INVOCATIONS: &str = "/run/systemd/units";
 const LISTING_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval with a systemd that has no invocation links.
 const SHORT_LISTING_INTERVAL: Duration = Duration::from_secs(2);

@@ -1,5 +1,6 @@
 //! Reads and changes the scheduler's table through a [`Transport`].
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -12,9 +13,12 @@ use corediscover_host::hint::{causes, fault};
 use serde::de::DeserializeOwned;
 
 use super::batches;
-use super::transport::{Request, Transport};
+use super::transport::{IndexedState, Request, Transport};
 
+/// The longest time between two overviews, after which a caller checks its deadlines and signals.
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
+/// Combines the changes of a busy table into fewer overviews.
+const INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// The time for all executors to send a heartbeat. Those of earlier releases never report an inventory.
 const INVENTORY_WAIT: Duration = Duration::from_secs(5);
 /// The length of a machine-id in `list-machines`. A shorter prefix could be a mistyped host name such as `db`.
@@ -23,11 +27,13 @@ const ID_PREFIX_MIN: usize = 8;
 /// A client for the scheduler's API.
 pub struct Cluster<'a> {
     transport: Box<dyn Transport + 'a>,
+    /// The table's index in the last response to a blocking query.
+    index: Cell<u64>,
 }
 
 impl<'a> Cluster<'a> {
     pub fn new(transport: impl Transport + 'a) -> Self {
-        Self { transport: Box::new(transport) }
+        Self { transport: Box::new(transport), index: Cell::new(0) }
     }
 
     pub(super) fn send<T: DeserializeOwned>(&self, request: &Request) -> anyhow::Result<T> {
@@ -36,14 +42,23 @@ impl<'a> Cluster<'a> {
     }
 
     pub fn overview(&self) -> anyhow::Result<Overview> {
-        let overview: Overview = self.send(&Request::State)?;
-        if overview.cluster.is_empty() {
-            return Err(fault(
-                "no machine of this cluster has contacted the scheduler",
-                "run `corediscover fleet up --scheduler`, or read `journalctl -u corediscover-scheduler` on a machine",
-            ));
+        check_contacted(self.send(&Request::State)?)
+    }
+
+    /// Returns an overview after the table has changed, or at the latest after `wait`. It may also return earlier.
+    pub fn next_overview(&self, wait: Duration) -> anyhow::Result<Overview> {
+        if !self.transport.can_block() {
+            self.transport.sleep(wait);
+            return self.overview();
         }
-        Ok(overview)
+        self.transport.sleep(INTERVAL_MIN);
+        let request =
+            Request::StateAfter { index: self.index.get(), wait: wait.saturating_sub(INTERVAL_MIN) };
+        // A failed request has not waited, and the caller will repeat it.
+        let IndexedState { index, state } =
+            self.send(&request).inspect_err(|_| self.transport.sleep(wait))?;
+        self.index.set(index);
+        check_contacted(state)
     }
 
     /// Returns an overview with the machines' inventories, and first raises the cluster's protocol version if necessary.
@@ -99,18 +114,28 @@ impl<'a> Cluster<'a> {
         wait: Duration,
         mut is_done: impl FnMut(&Overview) -> bool,
     ) -> anyhow::Result<Overview> {
-        let begin = self.transport.now();
+        let (begin, mut is_first) = (self.transport.now(), true);
         loop {
             anyhow::ensure!(!is_interrupted(), "the command was interrupted");
-            let found = self.overview();
+            let found = if is_first { self.overview() } else { self.next_overview(POLL_INTERVAL) };
             if found.as_ref().is_ok_and(|found| !found.unplanned && is_done(found))
                 || self.transport.now() - begin >= wait
             {
                 return found;
             }
-            self.transport.sleep(POLL_INTERVAL);
+            is_first = false;
         }
     }
+}
+
+fn check_contacted(overview: Overview) -> anyhow::Result<Overview> {
+    if overview.cluster.is_empty() {
+        return Err(fault(
+            "no machine of this cluster has contacted the scheduler",
+            "run `corediscover fleet up --scheduler`, or read `journalctl -u corediscover-scheduler` on a machine",
+        ));
+    }
+    Ok(overview)
 }
 
 /// Fails for a unit that is not in the table but runs somewhere, so that it is not started twice.

@@ -8,6 +8,7 @@ use corediscover_catalog::schedule::{CHANGES_PATH, PREVIOUS_PATH, SALTS_PATH, ST
 use corediscover_client::{Client, ClientError, Reply};
 use corediscover_host::runtime;
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 
 /// A request to the scheduler's API. Its JSON form is exchanged with the binaries of other releases.
 #[derive(Serialize, Deserialize)]
@@ -18,12 +19,29 @@ pub enum Request {
     Previous(Vec<String>),
     Salts(Vec<String>),
     Security,
+    /// A blocking query, whose response is an [`IndexedState`]. Release 0.4 does not have it.
+    StateAfter {
+        index: u64,
+        wait: Duration,
+    },
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct IndexedState<State> {
+    pub index: u64,
+    pub state: State,
 }
 
 /// Delivers requests to an agent of the cluster.
 pub trait Transport {
     /// Returns the body of the response.
     fn send(&self, request: &Request) -> anyhow::Result<String>;
+
+    /// Whether [`Request::StateAfter`] may be sent.
+    fn can_block(&self) -> bool {
+        false
+    }
 
     /// Identifies a machine by a name that only the transport can resolve, such as an SSH alias.
     fn identify(&self, _host: &str) -> Option<HostIdentity> {
@@ -44,6 +62,10 @@ pub trait Transport {
 impl<T: Transport> Transport for &T {
     fn send(&self, request: &Request) -> anyhow::Result<String> {
         T::send(self, request)
+    }
+
+    fn can_block(&self) -> bool {
+        T::can_block(self)
     }
 
     fn identify(&self, host: &str) -> Option<HostIdentity> {
@@ -82,6 +104,10 @@ impl Transport for AgentTransport {
         let response = runtime::block_on(async {
             anyhow::Ok(match request {
                 Request::State => client.get(STATE_PATH, &[]).await,
+                Request::StateAfter { index, wait } => {
+                    let (index, limit) = (index.to_string(), format!("{}ms", wait.as_millis()));
+                    client.get_blocking(STATE_PATH, &[("index", &index), ("wait", &limit)], *wait).await
+                }
                 Request::Units(names) => client.get(UNITS_PATH, &by_name(names)).await,
                 Request::Previous(names) => client.get(PREVIOUS_PATH, &by_name(names)).await,
                 Request::Salts(names) => client.get(SALTS_PATH, &by_name(names)).await,
@@ -91,6 +117,16 @@ impl Transport for AgentTransport {
                 }
             })
         })?;
-        Ok(explain(response.and_then(Reply::accepted), "the request to the scheduler failed")?.text())
+        let reply = explain(response.and_then(Reply::accepted), "the request to the scheduler failed")?;
+        if !matches!(request, Request::StateAfter { .. }) {
+            return Ok(reply.text());
+        }
+        // The overview passes as it is, because the workstation may have a later release, with more fields.
+        let state: Box<RawValue> = reply.json(STATE_PATH)?;
+        Ok(serde_json::to_string(&IndexedState { index: reply.index().unwrap_or_default(), state })?)
+    }
+
+    fn can_block(&self) -> bool {
+        true
     }
 }

@@ -190,6 +190,11 @@ routes! {
         permission: AgentWrite, acls: Optional, recheck: Read, audit: NoRows,
         new_member: Waits, forward: Never, body: General, headers: Plain, log: Path;
 
+    /// Returns the index of the scheduler's table. The executor blocks on it, so that it gets a new plan at once.
+    GET "/v1/agent/scheduler/index" => scheduler::index.await,
+        permission: AgentWrite, acls: Optional, recheck: Read, audit: NoRows,
+        new_member: Waits, forward: Never, body: General, headers: Indexed, log: Path;
+
     /// Removes this machine from the scheduler.
     DELETE "/v1/agent/scheduler" => scheduler::leave.await,
         permission: AgentWrite, acls: Optional, recheck: BarrierFirst, audit: NoRows,

@@ -11,7 +11,7 @@ use corediscover_catalog::schedule::rows::Phase;
 
 use super::health::ENDED_AT_ONCE;
 use super::{Entry, Executor, Observed};
-use crate::model::run_status::{Check, ExitCause, Obstacle, RunStatus};
+use crate::model::run_status::{Check, ExitCause, Obstacle, Run, RunStatus};
 
 const CANNOT_START: &str = "its container cannot be started";
 
@@ -49,7 +49,11 @@ impl Entry {
 
     /// Whether the unit's main process has yet to start the container.
     pub(super) fn awaits_container(&self, observed: &Observed) -> bool {
-        self.lasting.is_some() && self.reading.status.run.is_none() && observed.sub == "running"
+        // A run is on record before Docker starts it.
+        let has_started = |run: &Run| run.process.is_some() || run.check != Check::Starting;
+        self.lasting.is_some()
+            && !self.reading.status.run.as_ref().is_some_and(has_started)
+            && observed.sub == "running"
     }
 
     pub(super) fn is_restart_due(&self) -> bool {

@@ -296,6 +296,16 @@ impl Executor {
         self.entries.values().any(|entry| entry.is_changing || entry.stage.is_some())
     }
 
+    /// The time after which a step makes progress without any event, if there is one.
+    pub fn time_to_progress(&self, now: Duration) -> Option<Duration> {
+        let due = |entry: &Entry| match entry.stage {
+            _ if entry.is_changing => Some(now),
+            Some(Stage::Withdrawn(since)) => Some(since + WITHDRAWAL),
+            _ => entry.runs.end_of_probation(),
+        };
+        self.entries.values().filter_map(due).filter_map(|time| time.checked_sub(now)).min()
+    }
+
     /// Records that systemd rejected the start of a unit.
     pub fn start_failed(&mut self, name: &str, error: String, now: Duration) {
         if let Some(entry) = self.entries.get_mut(name) {

@@ -25,8 +25,10 @@ pub(super) struct Failure {
 pub(super) struct Runs {
     /// The current activation; `None` unless the unit is started and active.
     activation: Option<String>,
-    /// The time at which that activation was first seen.
+    /// The time at which that activation, or its container, was first seen.
     pub(super) since: Duration,
+    /// Whether the container had not started in the last step.
+    awaits_container: bool,
     pub(super) is_stable: bool,
     pub(super) failure: Option<Failure>,
     recovered: Option<Duration>,
@@ -36,6 +38,15 @@ impl Runs {
     /// Whether the unit is active, but not yet for long enough.
     pub(super) fn is_on_probation(&self) -> bool {
         self.activation.is_some() && !self.is_stable
+    }
+
+    /// The time at which the unit becomes stable if it stays active.
+    pub(super) fn end_of_probation(&self) -> Option<Duration> {
+        self.is_on_probation().then(|| self.since + self.probation())
+    }
+
+    fn probation(&self) -> Duration {
+        self.failure.as_ref().map_or(STABLE_AFTER, |failure| failure.probation)
     }
 
     fn fail(&mut self, cause: String, observed: &Observed, now: Duration) {
@@ -65,11 +76,12 @@ impl Entry {
         }
         let awaits_container = self.awaits_container(observed);
         let runs = &mut self.runs;
-        if is_new || awaits_container {
+        let has_awaited = std::mem::replace(&mut runs.awaits_container, awaits_container);
+        if is_new || awaits_container || has_awaited {
             (runs.activation, runs.since) = (activation, now);
         }
-        let needed = runs.failure.as_ref().map_or(STABLE_AFTER, |failure| failure.probation);
-        runs.is_stable = is_active && !self.detaches && self.awaited.is_none() && now >= runs.since + needed;
+        runs.is_stable =
+            is_active && !self.detaches && self.awaited.is_none() && now >= runs.since + runs.probation();
         if runs.is_stable || has_restarted || observed.has_failed() {
             self.installed.is_first_attempt = false;
         }

@@ -130,6 +130,7 @@ impl Servers {
     pub(super) fn serve_scheduler(&mut self, request: &transport::Request) -> anyhow::Result<String> {
         let query = match request {
             transport::Request::State => ScheduleQuery::Overview,
+            transport::Request::StateAfter { .. } => anyhow::bail!("the cluster in memory cannot block"),
             transport::Request::Units(names) => ScheduleQuery::Units(names.iter().cloned().collect()),
             transport::Request::Previous(names) => ScheduleQuery::Previous(names.iter().cloned().collect()),
             transport::Request::Salts(names) => ScheduleQuery::Salts(names.iter().cloned().collect()),
