@@ -15,13 +15,12 @@ use flate2::write::GzEncoder;
 const BLOCK_BYTES: usize = 1 << 20;
 /// The part of a block that is compressed to find out whether compression pays.
 const SAMPLE_BYTES: usize = 16 << 10;
-const CHUNK_BYTES: usize = 64 << 10;
-const SPACE_ADVICE: &str = "set TMPDIR to a writable directory with room for the image";
+pub(super) const CHUNK_BYTES: usize = 64 << 10;
+const SPACE_ADVICE: &str = "set TMPDIR to a writable directory with room for twice the image";
 
 /// Receives the chunks of a stream.
 pub(super) type Sink<'a> = &'a mut dyn FnMut(&[u8]) -> anyhow::Result<()>;
 
-/// The file has no name, so other users cannot open it, and it disappears even if the process is killed.
 pub(crate) struct Archive {
     file: File,
     pub(crate) bytes: u64,
@@ -30,13 +29,8 @@ pub(crate) struct Archive {
 impl Archive {
     /// Stores everything that `produce` passes to its sink.
     pub(super) fn create(produce: impl FnOnce(Sink<'_>) -> anyhow::Result<()>) -> anyhow::Result<Self> {
-        let (mut file, directory) = temporary_file()?;
-        let mut append = |block: &[u8]| {
-            compress(block)
-                .and_then(|member| file.write_all(&member))
-                .with_context(|| format!("cannot write to {} on this computer", directory.display()))
-                .hint(SPACE_ADVICE)
-        };
+        let mut temporary = TemporaryFile::create()?;
+        let mut append = |block: &[u8]| temporary.append(&compress(block)?);
         let mut block = Vec::new();
         produce(&mut |chunk| {
             block.extend_from_slice(chunk);
@@ -49,7 +43,7 @@ impl Archive {
         if !block.is_empty() {
             append(&block)?;
         }
-        Ok(Self { bytes: file.metadata()?.len(), file })
+        Ok(Self { bytes: temporary.file.metadata()?.len(), file: temporary.file })
     }
 
     /// Gives `consume` a pipe with the archive's content. It may return before it has read everything.
@@ -79,16 +73,31 @@ impl Archive {
     }
 }
 
-/// Prefers /var/tmp, because /tmp is often in memory.
-fn temporary_file() -> anyhow::Result<(File, PathBuf)> {
-    let create = |directory: PathBuf| {
-        let file = tempfile::tempfile_in(&directory)
-            .with_context(|| format!("cannot create a file in {} on this computer", directory.display()));
-        file.hint(SPACE_ADVICE).map(|file| (file, directory))
-    };
-    match std::env::var_os("TMPDIR").filter(|path| !path.is_empty()) {
-        Some(directory) => create(directory.into()),
-        None => create("/var/tmp".into()).or_else(|_| create("/tmp".into())),
+/// The file has no name, so other users cannot open it, and it disappears even if the process is killed.
+pub(super) struct TemporaryFile {
+    pub(super) file: File,
+    directory: PathBuf,
+}
+
+impl TemporaryFile {
+    /// Prefers /var/tmp, because /tmp is often in memory.
+    pub(super) fn create() -> anyhow::Result<Self> {
+        let create = |directory: PathBuf| {
+            let file = tempfile::tempfile_in(&directory)
+                .with_context(|| format!("cannot create a file in {} on this computer", directory.display()));
+            file.hint(SPACE_ADVICE).map(|file| Self { file, directory })
+        };
+        match std::env::var_os("TMPDIR").filter(|path| !path.is_empty()) {
+            Some(directory) => create(directory.into()),
+            None => create("/var/tmp".into()).or_else(|_| create("/tmp".into())),
+        }
+    }
+
+    pub(super) fn append(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
+        let written = self.file.write_all(bytes);
+        written
+            .with_context(|| format!("cannot write to {} on this computer", self.directory.display()))
+            .hint(SPACE_ADVICE)
     }
 }
 

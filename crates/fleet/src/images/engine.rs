@@ -9,9 +9,13 @@ use corediscover_host::hint::{WithHint as _, causes, fault};
 use corediscover_ssh::{Answer, Stream};
 
 use super::archive::{Archive, Sink};
+use super::saved::SavedImage;
 use crate::Machine;
 use crate::model::image::{Image, is_missing, loaded_name};
+use crate::model::layers::Stock;
 
+const DOCKER: &str = "docker";
+const LIST_LAYERS: &str = include_str!("../scripts/list-layers.sh");
 /// The exit status of env(1) for a program that is not installed.
 const NOT_INSTALLED: i32 = 127;
 /// The amount of an engine's messages that is kept, from their end.
@@ -63,7 +67,7 @@ impl<'a> Lookup<'a> {
 
 impl<'a> Engine<'a> {
     fn all(machine: Option<&'a Machine>) -> [Self; 2] {
-        ["docker", "podman"].map(|program| Self { program, machine })
+        [DOCKER, "podman"].map(|program| Self { program, machine })
     }
 
     /// Finds an image on the workstation.
@@ -106,7 +110,7 @@ impl<'a> Engine<'a> {
 
     fn run(self, arguments: &[&str]) -> anyhow::Result<Answer> {
         if let Some(machine) = self.machine {
-            return machine.connection.look(&self.remote_words(machine, arguments));
+            return machine.query_as_root(&[&["env", self.program], arguments].concat());
         }
         match Command::new(self.program).args(arguments).output() {
             Ok(output) => Ok(Answer {
@@ -145,10 +149,27 @@ impl<'a> Engine<'a> {
         self.id_of(reference, wanted)
     }
 
-    pub(crate) fn save(self, reference: &str, progress: &dyn Fn(u64)) -> anyhow::Result<Archive> {
+    /// The layers on a machine. Podman opens the file of every layer, and so needs the whole archive.
+    pub(crate) fn stock(self) -> Stock {
+        let machine = self.machine.filter(|_| self.program == DOCKER);
+        let output = machine.and_then(|machine| machine.query_as_root(&["sh", "-c", LIST_LAYERS]).ok());
+        output.filter(|output| output.code == 0).map_or(Stock::Unknown, |output| Stock::parse(&output.text()))
+    }
+
+    /// Removes an image that cannot be used. The caller reports the cause.
+    pub(crate) fn discard(self, name: &str) {
+        drop(self.run(&["rmi", "--", name]));
+    }
+
+    pub(crate) fn save(
+        self,
+        reference: &str,
+        image: &Image,
+        progress: &dyn Fn(u64),
+    ) -> anyhow::Result<SavedImage> {
         let arguments = ["save", "--", reference];
         progress(0);
-        let archive = Archive::create(|store| {
+        let archive = SavedImage::create(&image.layers, |store| {
             let mut sink = |chunk: &[u8]| store(chunk).map(|()| progress(chunk.len() as u64));
             let mut stderr = Vec::new();
             let code = if let Some(machine) = self.machine {
@@ -191,7 +212,7 @@ impl<'a> Engine<'a> {
         // With the containerd store, Docker keeps the tag and exits with status 0 if it cannot unpack the layers.
         let is_unusable = messages.contains("Error unpacking image");
         if is_unusable {
-            drop(self.run(&["rmi", "--", name]));
+            self.discard(name);
         }
         match code {
             Ok(0) if !is_unusable => {}

@@ -2,6 +2,8 @@
 
 mod archive;
 mod engine;
+mod saved;
 
 pub(crate) use self::archive::Archive;
 pub(crate) use self::engine::{Engine, Lookup};
+pub(crate) use self::saved::SavedImage;

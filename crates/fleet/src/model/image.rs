@@ -41,7 +41,7 @@ pub(crate) struct Image {
     pub(crate) bytes: u64,
     created: Option<i64>,
     /// The digests of the uncompressed layers.
-    layers: Value,
+    pub(crate) layers: Vec<String>,
     settings: [Value; SETTINGS.len()],
     /// `None` for Podman, which does not report the health check of an image in OCI format.
     health_check: Option<Value>,
@@ -64,7 +64,7 @@ impl Image {
             bytes: image["Size"].as_u64().unwrap_or(0),
             // Some releases of Docker report a missing time as the year 1.
             created: created.map(jiff::Timestamp::as_second).filter(|seconds| *seconds > 0),
-            layers: non_empty(&image["RootFS"]["Layers"]),
+            layers: serde_json::from_value(image["RootFS"]["Layers"].clone()).unwrap_or_default(),
             settings: SETTINGS.map(|key| non_empty(&config[key])),
             health_check: id.starts_with(ID_PREFIX).then(|| check.into()),
         })

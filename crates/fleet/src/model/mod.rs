@@ -10,6 +10,7 @@ pub mod failed_units;
 pub mod formation;
 pub(crate) mod image;
 pub(crate) mod journal;
+pub(crate) mod layers;
 pub(crate) mod membership;
 pub mod networks;
 pub mod overview;

@@ -1,21 +1,15 @@
 //! Sends one image to the machines that lack it. A machine's failure does not affect the other machines.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 
-use anyhow::Context as _;
-use corediscover_base::size;
 use corediscover_host::console::Console;
 use corediscover_host::hint::causes;
 use corediscover_scheduler::operations::report::report_failure;
 
-use crate::images::{Archive, Engine, Lookup};
+use super::upload::{self, Outcome, Recipient};
+use crate::images::{Engine, Lookup};
 use crate::model::image::Image;
-use crate::parallel::on_all_limited;
 use crate::{Machine, on_all};
-
-/// All uploads share the workstation's link, so more of them would only make each one slower.
-const UPLOADS_MAX: usize = 8;
 
 /// The state of one image's transfer.
 pub(super) struct Delivery<'a> {
@@ -31,7 +25,7 @@ pub(super) struct Delivery<'a> {
     pub(super) replaces_record: bool,
     /// The names of the machines that failed.
     pub(super) failed: Vec<String>,
-    pending: Vec<(&'a Machine, Vec<Engine<'a>>)>,
+    pending: Vec<Recipient<'a>>,
 }
 
 /// The state of a machine before the upload.
@@ -100,7 +94,7 @@ impl<'a> Delivery<'a> {
             output.note(&format!("warning: {name}: skipping one of its engines: {}", causes(error)));
         }
         if !state.lacking.is_empty() {
-            self.pending.push((machine, state.lacking));
+            self.pending.push(Recipient { machine, engines: state.lacking });
         } else if state.ids.is_empty() {
             output.note(&format!("{name}: skipped, because it has neither Docker nor Podman"));
         } else {
@@ -113,51 +107,22 @@ impl<'a> Delivery<'a> {
 
     /// Saves the image, unless no machine needs it, and uploads it. After an error, another source can be tried.
     pub(super) fn send_from(&mut self, source: Engine<'_>, output: &mut dyn Console) -> anyhow::Result<()> {
-        if !self.pending.is_empty() {
-            let label = format!("saving {}", self.reference);
-            let archive = source.save(self.reference, &output.progress_bar(&label, self.image.bytes))?;
-            self.upload(&archive, output);
+        if self.pending.is_empty() {
+            return Ok(());
         }
-        Ok(())
-    }
-
-    fn upload(&mut self, archive: &Archive, output: &mut dyn Console) {
-        let (reference, image) = (self.reference, &self.image);
-        let mut uploads = Vec::new();
-        for (machine, engines) in self.pending.drain(..) {
-            let bar = output.progress_bar(&machine.target.name, archive.bytes * engines.len() as u64);
-            uploads.push((machine, engines, Mutex::new(Some(bar))));
-        }
-        let results = on_all_limited(
-            UPLOADS_MAX,
-            &uploads,
-            |(_, engines, bar)| {
-                // The upload takes its bar, so that the bar disappears when this upload ends.
-                let bar = bar.lock().ok().and_then(|mut bar| bar.take()).unwrap_or_else(|| Box::new(|_| {}));
-                // If `docker` is an alias for Podman, the first upload serves both engines.
-                let load = |engine: &Engine<'_>| match engine.id_of(reference, image)? {
-                    Some(id) => Ok(id),
-                    None => engine.load(archive, reference, image, &bar),
-                };
-                let ids: anyhow::Result<Vec<String>> = engines.iter().map(load).collect();
-                ids.with_context(|| format!("cannot push {reference}"))
-            },
-            |number, result| {
-                let name = &uploads[number].0.target.name;
-                match result {
-                    Ok(_) => output
-                        .note(&format!("{name}: received {reference} ({})", size::format(archive.bytes))),
-                    Err(error) => report_failure(name, error, output),
-                }
-            },
-        );
-        for ((machine, ..), result) in uploads.into_iter().zip(results) {
-            if let Ok(ids) = result {
+        let label = format!("saving {}", self.reference);
+        let saved =
+            source.save(self.reference, &self.image, &output.progress_bar(&label, self.image.bytes))?;
+        let recipients = std::mem::take(&mut self.pending);
+        for Outcome { machine, ids } in upload::send(&saved, self.reference, &self.image, recipients, output)?
+        {
+            if let Some(ids) = ids {
                 self.holders.push(machine);
                 self.ids.extend(ids);
             } else {
                 self.failed.push(machine.target.name.clone());
             }
         }
+        Ok(())
     }
 }

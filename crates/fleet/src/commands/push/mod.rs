@@ -3,6 +3,7 @@
 mod delivery;
 mod record;
 mod replicate;
+mod upload;
 
 use std::collections::BTreeSet;
 

@@ -1,0 +1,135 @@
+//! Uploads a saved image, and leaves out the layers that each machine has.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
+
+use anyhow::Context as _;
+use corediscover_base::size;
+use corediscover_host::console::Console;
+use corediscover_host::hint::causes;
+use corediscover_scheduler::operations::report::report_failure;
+
+use crate::images::{Archive, Engine, SavedImage};
+use crate::model::image::Image;
+use crate::parallel::on_all_limited;
+use crate::{Machine, on_all};
+
+/// All uploads share the workstation's link, so more of them would only make each one slower.
+const UPLOADS_MAX: usize = 8;
+
+pub(super) struct Recipient<'a> {
+    pub(super) machine: &'a Machine,
+    /// The engines that lack the image.
+    pub(super) engines: Vec<Engine<'a>>,
+}
+
+pub(super) struct Outcome<'a> {
+    pub(super) machine: &'a Machine,
+    /// The image's ids in the machine's engines; `None` after a failure, which has been reported.
+    pub(super) ids: Option<Vec<String>>,
+}
+
+/// One archive, for the machines that have the same layers.
+struct Upload<'a> {
+    saved: &'a SavedImage,
+    reference: &'a str,
+    image: &'a Image,
+    /// The files that `archive` lacks.
+    omitted: BTreeSet<String>,
+    archive: Archive,
+}
+
+pub(super) fn send<'a>(
+    saved: &SavedImage,
+    reference: &str,
+    image: &Image,
+    recipients: Vec<Recipient<'a>>,
+    output: &mut dyn Console,
+) -> anyhow::Result<Vec<Outcome<'a>>> {
+    let unneeded = |recipient: &Recipient<'_>| match recipient.engines[..] {
+        [engine] => engine.stock().unneeded(saved.layers()),
+        _ => BTreeSet::new(),
+    };
+    let mut groups: BTreeMap<BTreeSet<String>, Vec<Recipient<'a>>> = BTreeMap::new();
+    for (omitted, recipient) in on_all(&recipients, unneeded, |_, _| {}).into_iter().zip(recipients) {
+        groups.entry(omitted).or_default().push(recipient);
+    }
+    let mut outcomes = Vec::new();
+    // The whole archive comes last, because it also goes to the machines on which a partial one has failed.
+    while let Some((omitted, recipients)) = groups.pop_last() {
+        let upload = Upload { saved, reference, image, archive: saved.without(&omitted)?, omitted };
+        for (result, recipient) in upload.send_to(&recipients, output).into_iter().zip(recipients) {
+            if result.is_err() && upload.is_partial() {
+                groups.entry(BTreeSet::new()).or_default().push(recipient);
+            } else {
+                outcomes.push(Outcome { machine: recipient.machine, ids: result.ok() });
+            }
+        }
+    }
+    Ok(outcomes)
+}
+
+impl Upload<'_> {
+    fn is_partial(&self) -> bool {
+        !self.omitted.is_empty()
+    }
+
+    fn send_to(
+        &self,
+        recipients: &[Recipient<'_>],
+        output: &mut dyn Console,
+    ) -> Vec<anyhow::Result<Vec<String>>> {
+        let mut uploads = Vec::new();
+        for Recipient { machine, engines } in recipients {
+            let bar = output.progress_bar(&machine.target.name, self.archive.bytes * engines.len() as u64);
+            uploads.push((engines, Mutex::new(Some(bar))));
+        }
+        on_all_limited(
+            UPLOADS_MAX,
+            &uploads,
+            |(engines, bar)| {
+                // The upload takes its bar, so that the bar disappears when this upload ends.
+                let bar = bar.lock().ok().and_then(|mut bar| bar.take()).unwrap_or_else(|| Box::new(|_| {}));
+                engines
+                    .iter()
+                    .map(|engine| self.load(*engine, &bar))
+                    .collect::<anyhow::Result<Vec<String>>>()
+                    .with_context(|| format!("cannot push {}", self.reference))
+            },
+            |number, result| {
+                self.report(&recipients[number].machine.target.name, result.as_ref().err(), output)
+            },
+        )
+    }
+
+    fn load(&self, engine: Engine<'_>, progress: &(dyn Fn(u64) + Sync)) -> anyhow::Result<String> {
+        // If `docker` is an alias for Podman, the first upload serves both engines.
+        if let Some(id) = engine.id_of(self.reference, self.image)? {
+            return Ok(id);
+        }
+        let id = engine.load(&self.archive, self.reference, self.image, progress)?;
+        // containerd may accept an image whose blobs have been pruned since they were listed.
+        if self.is_partial() && !self.omitted.is_subset(&engine.stock().unneeded(self.saved.layers())) {
+            engine.discard(self.reference);
+            anyhow::bail!("a layer has disappeared from the machine");
+        }
+        Ok(id)
+    }
+
+    fn report(&self, machine: &str, error: Option<&anyhow::Error>, output: &mut dyn Console) {
+        let (reference, bytes, layers) =
+            (self.reference, size::format(self.archive.bytes), self.saved.layers());
+        let present = layers.iter().filter(|layer| self.omitted.contains(&layer.path)).count();
+        match error {
+            None if self.is_partial() => output.note(&format!(
+                "{machine}: received {reference} ({bytes}; it had {present} of {} layers)",
+                layers.len()
+            )),
+            None => output.note(&format!("{machine}: received {reference} ({bytes})")),
+            Some(error) if self.is_partial() => {
+                output.note(&format!("note: {machine} gets all layers, after this error: {}", causes(error)));
+            }
+            Some(error) => report_failure(machine, error, output),
+        }
+    }
+}
