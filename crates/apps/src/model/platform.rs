@@ -22,7 +22,7 @@ pub struct BuildPlan {
 }
 
 /// The architecture in a platform such as `linux/arm64/v8` or `aarch64`.
-fn architecture_of(platform: &str) -> &str {
+pub fn architecture_of(platform: &str) -> &str {
     match platform.split('/').find(|part| *part != "linux").unwrap_or_default() {
         "x86_64" | "x86-64" => "amd64",
         "aarch64" => "arm64",

@@ -104,9 +104,9 @@ pub(super) fn find(
 
 fn search(remote: &Remote<'_>, application: &str, snapshot: &Snapshot) -> anyhow::Result<Vec<Adoption>> {
     let mut found = Vec::new();
-    for (node, host) in remote.nodes(&snapshot.overview) {
-        let reply =
-            host.call(&Call::FindProject { project: application.to_owned() }, &[])?.unwrap_or_default();
+    let call = Call::FindProject { project: application.to_owned() };
+    for (node, reply) in remote.on_nodes(&snapshot.overview, |_, host| host.call(&call, &[])) {
+        let reply = reply?.unwrap_or_default();
         if !reply.containers.is_empty() {
             found.push(Adoption {
                 node,

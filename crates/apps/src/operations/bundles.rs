@@ -35,8 +35,8 @@ pub(super) fn send(
     let (application, nodes) = (&target.application, remote.nodes(&snapshot.overview));
     let by_id: BTreeMap<&String, &Bundle> = bundles.values().flatten().map(|one| (&one.id, one)).collect();
     let link = Call::LinkBundles { application: application.clone(), versions };
-    for (node, host) in &nodes {
-        let missing = host.call(&link, &[])?.unwrap_or_default().missing_bundles;
+    for (node, reply) in remote.on_nodes(&snapshot.overview, |_, host| host.call(&link, &[])) {
+        let (host, missing) = (nodes[&node], reply?.unwrap_or_default().missing_bundles);
         for Bundle { id, archive } in missing.iter().filter_map(|id| by_id.get(id)) {
             reporter.line(&format!("sending {} of files to {node}", size::format(archive.0.len() as u64)));
             let store = Call::StoreBundle { application: application.clone(), id: id.clone() };
@@ -69,8 +69,8 @@ pub(super) fn prune(
         snapshot.units(application).map(|(name, _)| name.unit()).filter(|unit| !removed.contains(unit));
     let versions = kept.filter_map(|unit| digest_of(&snapshot.files[&unit].text)).collect();
     let call = Call::KeepBundles { application: application.to_owned(), versions };
-    for (node, host) in remote.nodes(&snapshot.overview) {
-        if let Err(error) = host.call(&call, &[]) {
+    for (node, reply) in remote.on_nodes(&snapshot.overview, |_, host| host.call(&call, &[])) {
+        if let Err(error) = reply {
             console.note(&format!("warning: the files of old versions stay on {node}: {}", causes(&error)));
         }
     }

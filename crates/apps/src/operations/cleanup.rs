@@ -116,8 +116,8 @@ pub(super) fn remove_versions(
         .collect();
     if !pulled.is_empty() {
         let request = machine_request::Request::RemoveImages { images: pulled.into_iter().collect() };
-        for (node, host) in remote.nodes(&snapshot.overview) {
-            if let Err(error) = host.containers(&request) {
+        for (node, reports) in remote.on_nodes(&snapshot.overview, |_, host| host.containers(&request)) {
+            if let Err(error) = reports {
                 console.note(&format!("warning: unused images stay on {node}: {}", causes(&error)));
             }
         }

@@ -36,6 +36,13 @@ pub(super) trait Connection {
     /// The machine with this node name, if it is connected.
     fn host(&self, overview: &Overview, node: &str) -> Option<&dyn Host>;
 
+    /// Runs `work` for each of these nodes that is connected, on all of them at once if the connection can.
+    fn for_each_host(&self, overview: &Overview, nodes: &[String], work: &(dyn Fn(&str, &dyn Host) + Sync)) {
+        for node in nodes {
+            self.host(overview, node).inspect(|host| work(node, *host));
+        }
+    }
+
     /// The files that may have the operator's signing key.
     fn key_files(&self) -> KeyFiles;
 

@@ -38,9 +38,12 @@ pub(super) fn inspect(
     application: &str,
     snapshot: &Snapshot,
 ) -> BTreeMap<String, anyhow::Result<Reports>> {
-    let inspect_one =
-        |Placed { node, host, units }| (node, Host::containers(host, &Request::Inspect { units }));
-    placed(remote, application, snapshot).into_iter().map(inspect_one).collect()
+    let placed = placed(remote, application, snapshot).into_iter();
+    let requests: BTreeMap<String, Request> =
+        placed.map(|Placed { node, units, .. }| (node, Request::Inspect { units })).collect();
+    let reports =
+        remote.on_nodes(&snapshot.overview, |node, host| requests.get(node).map(|one| host.containers(one)));
+    reports.into_iter().filter_map(|(node, reports)| Some((node, reports?))).collect()
 }
 
 pub(super) fn changed_files(

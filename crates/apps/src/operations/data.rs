@@ -120,8 +120,9 @@ impl DataCheck<'_> {
 
     /// Marks the outdated copies, and fails if a machine misses data that it has recorded.
     fn apply_records(&self, group: &Group, stores: &[Store], findings: &mut Findings) -> anyhow::Result<()> {
-        for (node, host) in self.remote.nodes(&self.snapshot.overview) {
-            let reports = host.guard(&Request::Inspect { stores: stores.to_vec() })?.unwrap_or_default();
+        let request = Request::Inspect { stores: stores.to_vec() };
+        for (node, reports) in self.remote.on_nodes(&self.snapshot.overview, |_, host| host.guard(&request)) {
+            let reports = reports?.unwrap_or_default();
             for (store, report) in stores.iter().zip(reports) {
                 // A machine that was down during a move has no record of it, but the anchor's last pin shows it.
                 let has_moved =
@@ -220,10 +221,13 @@ impl DataCheck<'_> {
     pub(super) fn check_volume_settings(&self) -> anyhow::Result<Vec<Problem>> {
         let (volumes, mut problems) = (&self.options.volumes, Vec::new());
         let names: Vec<&str> = volumes.keys().map(String::as_str).collect();
-        for (node, host) in
-            self.remote.nodes(&self.snapshot.overview).into_iter().filter(|_| !names.is_empty())
+        if names.is_empty() {
+            return Ok(problems);
+        }
+        for (node, settings) in
+            self.remote.on_nodes(&self.snapshot.overview, |_, host| host.volume_settings(&names))
         {
-            for (name, existing) in host.volume_settings(&names).with_context(|| node.clone())? {
+            for (name, existing) in settings.with_context(|| node.clone())? {
                 if volumes.get(&name).is_some_and(|wanted| wanted.conflicts_with(&existing)) {
                     problems.push(Problem::new(
                         "volumes",

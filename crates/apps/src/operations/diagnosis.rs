@@ -12,6 +12,9 @@ use super::remote::Remote;
 use crate::model::rollout::Failure;
 use crate::model::summary::label;
 
+/// In these states, a replica's healthcheck has not failed yet.
+const BEFORE_THE_CHECK: [&str; 4] =
+    [detail::NOT_STARTED, detail::PULLING, detail::STARTING, detail::CHECK_PENDING];
 const LOG_LINES: usize = 15;
 
 /// The machine of a copy that has the unit's current version, but is not ready.
@@ -31,6 +34,12 @@ pub(super) fn find_unhealthy<'a>(
     mut units: impl Iterator<Item = &'a String>,
 ) -> Option<Failure> {
     units.find_map(|unit| {
+        // A request for each of many starting replicas would hold up the rollout.
+        let mut causes =
+            overview.units.get(unit)?.current().map(|(_, copy)| detail::cause(&copy.state.detail));
+        if causes.all(|cause| BEFORE_THE_CHECK.contains(&cause)) {
+            return None;
+        }
         let container = UnitName::parse(unit)?.container();
         let state = troubled_machine(remote, overview, unit)?.container_state(&container).ok()?;
         let health = state.health.filter(|health| state.running && health.status == "unhealthy")?;

@@ -20,7 +20,7 @@ use super::remote::Remote;
 use super::{Reporter, refusal};
 use crate::model::compose::Project;
 use crate::model::image::{self, Image, Inspection, has_local_digest};
-use crate::model::platform::Architectures;
+use crate::model::platform::{Architectures, architecture_of};
 use crate::model::snapshot::Snapshot;
 use crate::workstation::{Compose, docker, inspect_image};
 
@@ -242,7 +242,8 @@ impl<'a> Images<'a> {
         if let Some(image) = earlier.clone().filter(|image| image.has_digest() && may_keep) {
             return Ok(Image { login, ..image });
         }
-        let local = builder.inspect_image(&source).ok();
+        let local =
+            builder.inspect_image(&source).ok().filter(|inspection| is_for(inspection, self.platform(name)));
         let wanted = Image { login: login.clone(), ..Image::unresolved(&source) };
         if !must_pull && let Some(image) = self.existing(name, &wanted, earlier, local.as_ref(), machines)? {
             return Ok(image);
@@ -326,7 +327,10 @@ impl<'a> Images<'a> {
         }
         let mut found =
             machines.iter().filter_map(|(_, machine)| Some((*machine, machine.inspect_image(source).ok()?)));
-        let Some((machine, inspection)) = found.next() else { return Ok(None) };
+        let platform = self.platform(name);
+        let Some((machine, inspection)) = found.find(|(_, inspection)| is_for(inspection, platform)) else {
+            return Ok(None);
+        };
         let own = Image { login: wanted.login.clone(), ..Image::without_registry(source, &inspection) };
         let is_own = earlier.is_some_and(|earlier| earlier.content == own.content)
             || !self.is_from_registry(name, &described(&inspection), &inspection, machine)?;
@@ -388,6 +392,12 @@ impl<'a> Images<'a> {
         };
         connection.cluster().poll(REPORT_WAIT, is_reported).map(|_| true)
     }
+}
+
+/// As in Compose, an image for another platform than the service's counts as missing.
+fn is_for(inspection: &Inspection, platform: Option<&str>) -> bool {
+    let known = inspection.architecture.as_deref().filter(|architecture| !architecture.is_empty());
+    known.zip(platform).is_none_or(|(architecture, platform)| architecture == architecture_of(platform))
 }
 
 fn docker_config((registry, Login { username, password }): (String, Login)) -> String {

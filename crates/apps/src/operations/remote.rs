@@ -12,6 +12,7 @@ use corediscover_scheduler::fleetctl::scheduled::is_online;
 use corediscover_scheduler::model::unit_data::Store;
 use corediscover_scheduler::operations::cluster::Cluster;
 use corediscover_scheduler::signing::check_signers;
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
 use super::connection::{Connection, Host, not_connected};
@@ -114,6 +115,21 @@ impl<'a> Remote<'a> {
         online.filter_map(|node| Some((node.clone(), self.connection.host(overview, node)?))).collect()
     }
 
+    /// Runs `work` on all of [`Remote::nodes`] at once, and returns the results by node name.
+    pub(super) fn on_nodes<T: Send>(
+        &self,
+        overview: &Overview,
+        work: impl Fn(&str, &dyn Host) -> T + Sync,
+    ) -> BTreeMap<String, T> {
+        let (nodes, results) =
+            (Vec::from_iter(self.nodes(overview).into_keys()), Mutex::new(BTreeMap::new()));
+        self.connection.for_each_host(overview, &nodes, &|node, host| {
+            let result = work(node, host);
+            results.lock().insert(node.to_owned(), result);
+        });
+        results.into_inner()
+    }
+
     pub(super) fn machine(&self, overview: &Overview, node: &str) -> anyhow::Result<&'a dyn Host> {
         self.connection.host(overview, node).ok_or_else(|| not_connected(node))
     }
@@ -138,8 +154,8 @@ impl<'a> Remote<'a> {
         let mut locations = Locations::default();
         if !resources.is_empty() {
             let call = Call::FindResources { resources };
-            for (node, host) in self.nodes(overview) {
-                locations.0.extend(host.call(&call, &[])?.map(|reply| (node, reply.resources)));
+            for (node, reply) in self.on_nodes(overview, |_, host| host.call(&call, &[])) {
+                locations.0.extend(reply?.map(|reply| (node, reply.resources)));
             }
         }
         Ok(locations)

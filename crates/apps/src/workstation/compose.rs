@@ -8,7 +8,6 @@ use std::process::{Command, Stdio};
 
 use anyhow::Context as _;
 use corediscover_host::bounded;
-use corediscover_host::console::Console;
 use corediscover_host::files::read_at_most;
 use corediscover_host::hint::{WithHint as _, fault};
 use serde::Deserialize;
@@ -117,8 +116,8 @@ impl<'a> Compose<'a> {
         Ok(parse::<Named>(&json)?.name)
     }
 
-    /// The inner result has the values that Compose has accepted, but that we cannot use.
-    pub fn project(&self, output: &mut dyn Console) -> anyhow::Result<Result<Project, Vec<Problem>>> {
+    /// The inner result has the values that Compose has accepted, but that we cannot use. `notes` are for the operator.
+    pub fn project(&self, notes: &mut Vec<String>) -> anyhow::Result<Result<Project, Vec<Problem>>> {
         let config = |flags: &[&str]| self.config(self.options, flags, &self.input);
         let (json, probed) = std::thread::scope(|scope| {
             let probed = scope.spawn(|| self.probe_defaults());
@@ -129,9 +128,7 @@ impl<'a> Compose<'a> {
         });
         let ((json, warnings), probed) = (json?, probed?);
         let warnings: BTreeSet<String> = warnings.lines().map(message_of).collect();
-        for warning in warnings {
-            output.note(&format!("note: Compose: {warning}"));
-        }
+        notes.extend(warnings.iter().map(|warning| format!("note: Compose: {warning}")));
         let (options, directory) = self.locate(&probed);
         // Without path resolution, Compose finds an `env_file` only from the project's directory.
         let there = Compose {
@@ -141,9 +138,9 @@ impl<'a> Compose<'a> {
             input: Vec::new(),
         };
         let (yaml, _) = there.config(&options, &["--no-path-resolution"], &self.input).or_else(|_| {
-            output.note(
+            notes.push(
                 "note: Compose cannot print the paths of this project as they are written, so all bind mounts \
-                 outside the project's directory refer to the machines",
+                 outside the project's directory refer to the machines".to_owned(),
             );
             config(&[])
         })?;

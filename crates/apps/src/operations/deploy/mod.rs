@@ -3,7 +3,9 @@
 mod translator;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::panic::resume_unwind;
 use std::path::PathBuf;
+use std::thread;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -22,7 +24,7 @@ use super::images::{Builder, Images};
 use super::process::ThisProcess;
 use super::remote::{Remote, check_abilities};
 use super::revision::Checked;
-use super::ssh::connect;
+use super::ssh::Attempt;
 use super::stored_record::StoredRecord;
 use super::{Access, Reporter, UNCHANGED, backups, bundles, refusal, spares, submission};
 use crate::model::compose::Project;
@@ -87,8 +89,21 @@ pub fn run(
     options: &Options,
     reporter: &mut Reporter<'_>,
 ) -> anyhow::Result<u8> {
-    let compose = Compose::find(project)?;
-    let project = compose.project(reporter.console)?.map_err(|problems| reporter.refusal(problems))?;
+    let mut notes = Vec::new();
+    // Connecting mostly waits for the network, and Compose for the processor. An error in the file is still reported first.
+    let (read, attempt) = thread::scope(|scope| {
+        let reading = scope.spawn(|| {
+            let compose = Compose::find(project)?;
+            anyhow::Ok((compose.project(&mut notes)?, compose))
+        });
+        let attempt = Attempt::new(access, reporter.console);
+        (reading.join().unwrap_or_else(|panic| resume_unwind(panic)), attempt)
+    });
+    for note in notes {
+        reporter.console.note(&note);
+    }
+    let (project, compose) = read?;
+    let project = project.map_err(|problems| reporter.refusal(problems))?;
     check_project(&project).map_err(refusal)?;
     options.check(&project)?;
     let source = Source {
@@ -99,7 +114,7 @@ pub fn run(
     if options.dry_run && !options.adopt && !Session::is_possible(&access.machines) {
         return plan_without_cluster(source, options, reporter);
     }
-    deploy(&mut connect(access, reporter.console)?, &compose, source, options, reporter)
+    deploy(&mut attempt.finish(reporter.console)?, &compose, source, options, reporter)
 }
 
 pub(super) fn deploy(

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::signer::Signer;
 use corediscover_fleet::commands::session::Session;
+use corediscover_fleet::{Machine, on_all};
 use corediscover_host::console::Console;
 use corediscover_host::hint::fault;
 use corediscover_scheduler::model::unit_data::Store;
@@ -23,13 +24,28 @@ use crate::workstation::docker;
 
 /// Connects to all working machines of the cluster. One is enough, so the failures of the others are only warnings.
 pub(super) fn connect<'a>(access: &'a Access, console: &mut dyn Console) -> anyhow::Result<Session<'a>> {
-    let mut held = HeldNotes { console, notes: Vec::new() };
-    let session = open(access, &mut held);
-    for note in held.notes {
-        let failure = note.strip_prefix("error: ").filter(|_| session.is_ok());
-        console.note(&failure.map_or_else(|| note.clone(), |failure| format!("warning: {failure}")));
+    Attempt::new(access, console).finish(console)
+}
+
+/// The result of connecting, with the notes that have not been printed yet.
+pub(super) struct Attempt<'a> {
+    session: anyhow::Result<Session<'a>>,
+    notes: Vec<String>,
+}
+
+impl<'a> Attempt<'a> {
+    pub(super) fn new(access: &'a Access, console: &mut dyn Console) -> Self {
+        let mut held = HeldNotes { console, notes: Vec::new() };
+        Self { session: open(access, &mut held), notes: held.notes }
     }
-    session
+
+    pub(super) fn finish(self, console: &mut dyn Console) -> anyhow::Result<Session<'a>> {
+        for note in self.notes {
+            let failure = note.strip_prefix("error: ").filter(|_| self.session.is_ok());
+            console.note(&failure.map_or_else(|| note.clone(), |failure| format!("warning: {failure}")));
+        }
+        self.session
+    }
 }
 
 /// Holds back the notes until the result is known.
@@ -88,6 +104,12 @@ impl Connection for Session<'_> {
 
     fn host(&self, overview: &Overview, node: &str) -> Option<&dyn Host> {
         Some(self.machine(overview, node)?)
+    }
+
+    fn for_each_host(&self, overview: &Overview, nodes: &[String], work: &(dyn Fn(&str, &dyn Host) + Sync)) {
+        let machines: Vec<(&String, &Machine)> =
+            nodes.iter().filter_map(|node| Some((node, self.machine(overview, node)?))).collect();
+        on_all(&machines, |(node, machine)| work(node, *machine), |_, ()| {});
     }
 
     fn key_files(&self) -> KeyFiles {
