@@ -8,7 +8,7 @@
 //! | `probe` | checks whether a name leads to a proxy |
 //! | `cluster` | declares the access to the replicated table |
 //! | `job` | takes one step for one name, and records the result |
-//! | `manager` | starts the jobs that are due |
+//! | `manager` | maintains the account, and starts the jobs that are due |
 //!
 //! # A certificate
 //!
