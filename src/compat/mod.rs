@@ -3,6 +3,8 @@
 //! Each item is listed by name. A released item therefore cannot disappear unnoticed, and a new public item of a crate
 //! does not become part of this library. If an item moves or is renamed, change its line here. Our own code names the
 //! crates directly.
+//!
+//! A module that was released under two paths lists its items once, and the other path re-exports that module.
 
 pub mod agent;
 pub mod bootstrap;
@@ -18,11 +20,4 @@ pub mod render;
 pub mod resolved;
 pub mod scheduler;
 
-pub mod hint {
-    pub use corediscover_host::hint::{
-        HINT_PREFIX, WithHint, advise, advise_if_none, answer, causes, fault, report, split_answer,
-    };
-}
-pub mod tasks {
-    pub use corediscover_host::tasks::{Ended, STOP_DEADLINE, Spawner, StopRequest, Task, Tasks};
-}
+pub use self::host::{hint, tasks};

@@ -5,9 +5,5 @@ pub use corediscover_template::{
     QuerySettings as Asking, Renderer, Retry, Settings, Source, TemplateSettings, UnwrappedToken,
     VaultSettings, Wait,
 };
-pub mod model {
-    pub use corediscover_template::model::{
-        Answer, AnswerError, Facts, FileToWrite, Language, Operation, Options, Phase, Question, Rendered,
-        Scope, Template, TemplateError, VaultQuery,
-    };
-}
+
+pub use super::model::template as model;

@@ -1,6 +1,9 @@
 //! The released paths below `corediscover::model::doctor`.
 
 pub use corediscover_doctor::model::{Check, Finding, Level, Report};
+
+pub use super::other_cluster;
+
 pub mod acl_policy {
     pub use corediscover_catalog::api::debug_config::{CLUSTER_ACL_POLICY, OLD_SERVERS_HAVE_TOKENS};
     pub use corediscover_doctor::model::acl_policy::{Member, Problem, problems};
@@ -71,11 +74,6 @@ pub mod missing_units {
 pub mod open_docker {
     pub use corediscover_doctor::model::open_docker::{
         ApiProbe, ApiProbe as Asked, Facts, NAME, PORT, Setting, candidates, judge,
-    };
-}
-pub mod other_cluster {
-    pub use corediscover_gossip::other_cluster::{
-        NO_KEY, Place, advice, advice_on_keys, key_there, moving_command, symptom,
     };
 }
 pub mod ports {

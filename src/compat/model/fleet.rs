@@ -1,5 +1,8 @@
 //! The released paths below `corediscover::model::fleet`.
 
+pub use super::scheduler::requirements;
+pub use super::shell;
+
 pub mod certificate {
     pub use corediscover_ssh::model::certificate::{Certificate, SUFFIX, blob_of};
 }
@@ -59,11 +62,6 @@ pub mod proxy_exposure {
 pub mod purge {
     pub use corediscover_fleet::model::purge::snapshot_sources;
 }
-pub mod requirements {
-    pub use corediscover_base::glob::{glob, is_pattern};
-    pub use corediscover_base::unit_file::{resolve_specifiers, template_of, words};
-    pub use corediscover_catalog::schedule::requirements::{HOSTNAME_KEY, Requirements, RequirementsError};
-}
 pub mod route {
     pub use corediscover_ssh::model::route::{
         AgentSocket, HostKeys, LocalUser, LocalUser as Here, Route, RouteError, Via,
@@ -88,9 +86,6 @@ pub mod securing {
 }
 pub mod settings {
     pub use corediscover_fleet::model::settings::{Refusal, SCRIPT, State};
-}
-pub mod shell {
-    pub use corediscover_base::shell::{command_line, quote};
 }
 pub mod signature {
     pub use corediscover_scheduler::signature::signer_of;

@@ -1,6 +1,9 @@
 //! The released paths below `corediscover::model::provision`.
 
 pub use corediscover_provision::model::{Spec, SpecError};
+
+pub use super::diff;
+
 pub mod binary {
     pub use corediscover_provision::model::binary::{
         BINARY_PATH, Binary, Download, IMAGE_BINARY_PATH, LINK_PATH, SHA512_DIGITS, parse_image,
@@ -21,9 +24,6 @@ pub mod cloud_init {
 }
 pub mod compose {
     pub use corediscover_provision::model::compose::{IMAGE_DEFAULT, compose};
-}
-pub mod diff {
-    pub use corediscover_base::diff::{unified, unified_exact};
 }
 pub mod directives {
     pub use corediscover_base::installation::USER_VARIABLE;
