@@ -117,7 +117,8 @@ pub(crate) struct Machine {
     pub(crate) name: String,
     /// Its address in the network.
     pub(crate) address: String,
-    container: String,
+    /// The name of its container on this computer.
+    pub(crate) container: String,
     shells: Shells,
 }
 

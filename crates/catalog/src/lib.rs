@@ -40,7 +40,7 @@
 //! * **A read that needs a server:** add a variant to [`state::ServerQuery`].
 //! * **A limit:** check it before the command is proposed, never in `apply`. A limit on the number of rows belongs
 //!   in `limits/quota.rs`, which the leader checks. Compile regular expressions from requests through
-//!   `regexp::Budget`. Add a row to `docs/limits.md`.
+//!   `regexp::Budget`. If users can reach it, add a row to `docs/limits.md`.
 //!
 //! # Design decisions
 //!

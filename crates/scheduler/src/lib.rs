@@ -17,6 +17,7 @@
 //! machine's next `Order::Heartbeat` → `Trust::accept` → `Executor::step` → systemctl → the next heartbeat reports
 //! its state.
 //!
+//! The executor sends a heartbeat every second, and at once when its report or the table changes.
 //! Heartbeats reach the log only when a report changes or a lease begins. While the planner is behind, a heartbeat
 //! renews the lease without a plan.
 //!

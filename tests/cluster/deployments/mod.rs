@@ -12,6 +12,7 @@ mod documented;
 mod failures;
 mod forward;
 mod image_store;
+mod layers;
 mod lifecycle;
 mod operating;
 mod outcomes;

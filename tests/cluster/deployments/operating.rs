@@ -56,11 +56,20 @@ fn application_is_operated_from_a_workstation_that_reaches_one_machine() {
     project.write(COMPOSE);
     assert_has(&project.run(&format!("cp -r db web; {DEPLOY}")), "web: http://operated.example.com/");
 
+    update_sends_one_layer(&project, &machines);
     documented_commands_work(&project);
     files_are_copied_in_both_directions(&project);
     stopped_containers_survive_a_reboot(&project, &machines);
     other_machines_are_reached_through_the_first(&project, &machines, &network);
     dead_machine_is_only_noted(&project, &machines);
+}
+
+/// From here on, the second machine allows only one SSH session, which the runner has to give up for an upload.
+fn update_sends_one_layer(project: &Project, machines: &[Machine]) {
+    machines[1].shell("echo 'MaxSessions 1' >/etc/ssh/sshd_config.d/sessions.conf && systemctl reload ssh");
+    let output = project.run(&format!("echo 2 >web/version; {DEPLOY} 2>&1"));
+    assert_eq!(output.matches(" KiB; it had 2 of 3 layers)").count(), machines.len(), "{output}");
+    assert_eq!(project.run("corediscover app exec web cat /etc/version").trim(), "2");
 }
 
 fn documented_commands_work(project: &Project) {

@@ -1193,7 +1193,7 @@ ignored:
   - names: [log_sublevels]
     note: "`log_level` applies to all subsystems."
   - names: [dns_config.allow_stale, dns_config.use_cache, dns_config.cache_max_age, dns_config.prefer_namespace]
-    note: DNS answers always come from the agent's own replica of the catalog.
+    note: DNS answers always come from the agent's local catalog.
   - names: [retry_max_wan, reconnect_timeout_wan]
     note: An unreachable datacenter is retried until it is removed.
   - names: [http_config.read_timeout, http_config.read_header_timeout, http_config.write_timeout,

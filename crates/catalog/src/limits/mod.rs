@@ -1,4 +1,4 @@
-//! Limits on the memory and CPU time that one request to the catalog can cost. `docs/limits.md` lists them.
+//! Limits on the memory and CPU time that one request to the catalog can cost. `docs/limits.md` lists those that users can reach.
 //!
 //! The limits are checked before a command is proposed or a response is encoded. Data that is already stored
 //! may exceed them.

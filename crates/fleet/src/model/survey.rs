@@ -3,6 +3,7 @@
 //! There is no central store: each submitted unit is a file in `unmanaged::UNITS` on its machine. A unit is *loaded* if systemd has it
 //! too, and *launched* if it also starts at boot.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::str::FromStr;
 
@@ -70,6 +71,12 @@ pub struct UnitRecord {
 }
 
 impl UnitRecord {
+    /// `properties` is the output of `systemctl show`.
+    fn set_state(&mut self, properties: &str) {
+        [self.load, self.active, self.sub] =
+            ["LoadState", "ActiveState", "SubState"].map(|name| property(properties, name).to_owned());
+    }
+
     /// fleet's word for the current state.
     pub fn state(&self) -> &'static str {
         match (self.desired, self.active.as_str()) {
@@ -144,7 +151,7 @@ pub fn parse(output: impl AsRef<[u8]>) -> Result<Survey, SurveyError> {
     if let Some(line) = report.stray_line {
         return Err(SurveyError(line));
     }
-    let mut fields = report.fields.iter();
+    let mut fields = report.fields.iter().peekable();
     while let Some(field) = fields.next() {
         let value = field.text();
         let value = value.trim();
@@ -168,7 +175,14 @@ pub fn parse(output: impl AsRef<[u8]>) -> Result<Survey, SurveyError> {
                 let file = text::decode(field.bytes).ok().and_then(|file| spec_file::read(&file).ok());
                 survey.settings = file.unwrap_or_default();
             }
-            name => match parse_unit(field, fields.next()) {
+            "states" => {
+                let blocks: BTreeMap<&str, &str> =
+                    value.split("\n\n").map(|block| (property(block, "Id"), block)).collect();
+                for unit in survey.own.iter_mut().chain(&mut survey.scheduled) {
+                    unit.set_state(blocks.get(unit.name.as_str()).unwrap_or(&""));
+                }
+            }
+            name => match parse_unit(field, fields.next_if(|next| next.name == "state")) {
                 Some(("unit", unit)) => survey.units.push(unit),
                 Some(("own", unit)) => survey.own.push(unit),
                 Some(("scheduled", unit)) => survey.scheduled.push(unit),
@@ -186,19 +200,19 @@ pub fn parse(output: impl AsRef<[u8]>) -> Result<Survey, SurveyError> {
     Ok(survey)
 }
 
-/// Parses the two fields that the script's `describe` prints. Returns the unit's kind and the unit.
+/// Parses the fields that the script's `describe` or `list` prints. Returns the unit's kind and the unit.
 fn parse_unit<'a>(file: &Field<'a>, state: Option<&Field<'_>>) -> Option<(&'a str, UnitRecord)> {
     let mut words = file.name.split_whitespace();
     let (kind, name, desired) = (words.next()?, words.next()?, words.next()?);
-    let state = state.filter(|field| field.name == "state")?.text();
-    let unit = UnitRecord {
+    let mut unit = UnitRecord {
         name: name.to_owned(),
         text: file.text().into_owned(),
         desired: desired.parse().ok()?,
-        load: property(&state, "LoadState").to_owned(),
-        active: property(&state, "ActiveState").to_owned(),
-        sub: property(&state, "SubState").to_owned(),
+        load: String::new(),
+        active: String::new(),
+        sub: String::new(),
     };
+    unit.set_state(&state.map(Field::text).unwrap_or_default());
     Some((kind, unit))
 }
 
@@ -242,7 +256,10 @@ mod tests {
             ("unit a.service inactive 0", ""),
             ("state", "LoadState=not-found\nActiveState=inactive\nSubState=dead\n"),
             ("own corediscover-agent.service launched 0", ""),
-            running,
+            (
+                "states",
+                "Id=other.service\nActiveState=failed\n\nActiveState=active\nId=corediscover-agent.service\n",
+            ),
             ("settings 17", "client: 10.0.0.7\n"),
             ("end", ""),
         ]);
@@ -253,7 +270,7 @@ mod tests {
         assert_eq!((a.text.as_str(), a.state(), a.desired), ("", "inactive", Desired::Inactive));
         assert_eq!((web.text.as_str(), web.state(), web.sub.as_str()), (text, "launched", "running"));
         assert_eq!((survey.own.len(), survey.all_units().count()), (1, 3));
-        assert_eq!(survey.node_name(), "host-1");
+        assert_eq!((survey.own[0].active.as_str(), survey.node_name().as_str()), ("active", "host-1"));
         let mut by_id = survey.clone();
         by_id.own[0].text = "[Service]\nExecStart=/x agent -node %m\n".to_owned();
         assert_eq!(by_id.node_name(), "0123");

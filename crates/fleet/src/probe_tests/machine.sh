@@ -28,6 +28,7 @@ case $* in
   cat*) cat "etc/systemd/system/$2" "etc/systemd/system/$2.d/settings.conf" ;;
   *MainPID*template*) echo MainPID=7 ;;
   *MainPID*) echo MainPID=0 ;;
+  show*=Id,*) printf 'Id=corediscover-agent.service\nLoadState=loaded\nActiveState=activating\nSubState=auto-restart\n' ;;
   show*agent* | show*template*) printf 'LoadState=loaded\nActiveState=activating\nSubState=auto-restart\n' ;;
   show*) echo ActiveState=inactive ;;
 esac

@@ -47,6 +47,9 @@ impl Supervisor {
         }
         self.tidy_retired();
         if self.retired.len() > RETIRED_MAX {
+            tracing::warn!(
+                "closing the connections of the oldest HAProxy process, because only {RETIRED_MAX} old ones are kept"
+            );
             self.retired[0].signal(Signal::TERM);
         }
     }

@@ -43,7 +43,7 @@ impl ReplicaFile {
         let read = read_if_there_on(&*self.disk, &self.path)
             .and_then(|bytes| bytes.map(|bytes| decode(&bytes)).transpose());
         read.unwrap_or_else(|error| {
-            tracing::warn!(path = %self.path.display(), %error, "discarding the saved catalog replica");
+            tracing::warn!(path = %self.path.display(), %error, "discarding the saved local catalog");
             None
         })
     }

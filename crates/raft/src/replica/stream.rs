@@ -73,7 +73,7 @@ async fn save(inner: &Arc<Inner>, saved: u64) -> u64 {
     match inner.platform.blocking(write).await.and_then(std::convert::identity) {
         Ok(()) => changes,
         Err(error) => {
-            tracing::warn!(error = format!("{error:#}"), "cannot save the catalog replica");
+            tracing::warn!(error = format!("{error:#}"), "cannot save the local catalog");
             saved
         }
     }

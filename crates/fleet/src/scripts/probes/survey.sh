@@ -18,21 +18,31 @@ describe() {
   field state
   systemctl show --property=LoadState,ActiveState,SubState -- "$2"
 }
+# `list KIND NAME PATH` leaves the state to the field `states`. One call of systemctl is much faster, but it would stop at
+# a name that it rejects, such as a template's.
+listed=
+list() {
+  file_field "$1 $2 launched" "$3"
+  case $2 in *@.*) ;; *) listed="$listed $2" ;; esac
+}
 # corediscover's own units.
 for unit in packages install agent registrator containers resolved proxy template reboot tokens scheduler network; do
   unit=corediscover-$unit.service
   [ -e "/var/lib/corediscover-fleet/units/$unit" ] && continue
   for prefix in /etc /run /usr/lib /lib; do
     [ -r "$prefix/systemd/system/$unit" ] || continue
-    describe own "$unit" launched "$prefix/systemd/system/$unit"
+    list own "$unit" "$prefix/systemd/system/$unit"
     break
   done
 done
 # The scheduler's units. Their content is left out, because the executor may replace a file while it is read.
 for marker in /run/systemd/system/*.d/corediscover-scheduler.conf; do
   file=${marker%.d/*}
-  [ -e "$file" ] && describe scheduled "${file##*/}" launched /dev/null
+  [ -e "$file" ] && list scheduled "${file##*/}" /dev/null
 done
+field states
+# shellcheck disable=SC2086 # The name of a unit has no spaces or wildcards.
+[ -z "$listed" ] || systemctl show --property=Id,LoadState,ActiveState,SubState -- $listed
 # The submitted units. Stray files whose names systemd would reject are skipped.
 closed() { echo "this user may not read /var/lib/corediscover-fleet or its contents" >&2; exit 13; }
 [ ! -d /var/lib/corediscover-fleet ] || cd /var/lib/corediscover-fleet 2>/dev/null || closed

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use corediscover_catalog::schedule::application::SECTION;
 use corediscover_catalog::schedule::detail::{NO_IMAGE, PULLING, cause};
 use corediscover_catalog::schedule::messages::{Health, UnitState};
 use corediscover_catalog::schedule::rows::SignedUnit;
 
 use super::*;
+use crate::model::run_status::{Check, Run, RunStatus};
 
 const WEB: &str = "web.service";
 
@@ -18,6 +20,8 @@ struct Host {
     assignments: BTreeMap<String, Assignment>,
     shortage: Option<Shortage>,
     running: BTreeSet<String>,
+    /// The unit whose state [`Host::run`] returns instead of [`WEB`].
+    watched: Option<&'static str>,
 }
 
 impl Host {
@@ -41,7 +45,8 @@ impl Host {
             self.now += Duration::from_secs(1);
             let observe = |name: String| {
                 let active = if self.running.contains(&name) { "active" } else { "inactive" };
-                (name, Observed { load: "loaded".into(), active: active.into(), ..Observed::default() })
+                let sub = if active == "active" { "running" } else { "dead" }.into();
+                (name, Observed { load: "loaded".into(), active: active.into(), sub, ..Observed::default() })
             };
             let inputs = Inputs {
                 now: self.now,
@@ -54,7 +59,7 @@ impl Host {
             self.executor.set_shortages(self.shortage.iter().map(|one| (WEB.into(), one.clone())).collect());
             let actions = self.executor.step(&inputs);
             self.running = &(&self.running - &actions.stop) | &actions.start;
-            state = self.executor.states(&inputs).remove(WEB);
+            state = self.executor.states(&inputs).remove(self.watched.unwrap_or(WEB));
         }
         state.unwrap_or_default()
     }
@@ -140,4 +145,26 @@ fn copy_that_has_run_is_never_listed_as_a_failed_pull() {
     assert_eq!((host.finish(denied()).health, host.executor.failed_pulls().len()), (Health::Failed, 0));
     host.finish(Availability::Missing);
     assert!(host.running.contains(WEB));
+}
+
+#[test]
+fn replica_is_ready_three_seconds_after_its_container_has_started() {
+    const REPLICA: &str = "app.shop.web@1.service";
+    let mut host = Host { watched: Some(REPLICA), ..Host::default() };
+    host.assign(REPLICA, &format!("/bin/true\n[{SECTION}]\nLasting=true"));
+    host.run(1);
+    assert_eq!(host.executor.time_to_progress(host.now), Some(Duration::ZERO));
+    let report = |host: &mut Host, check| {
+        let status =
+            RunStatus { run: Some(Run { started: 0, check, process: None }), ..RunStatus::default() };
+        host.executor.set_run_statuses(&[(REPLICA.to_owned(), status)].into(), 0);
+    };
+    // Docker is slow to start the container.
+    report(&mut host, Check::Starting);
+    assert_eq!(host.run(10).health, Health::Pending);
+    report(&mut host, Check::Absent);
+    assert_eq!(host.run(3).health, Health::Pending);
+    assert_eq!(host.executor.time_to_progress(host.now), Some(Duration::from_secs(1)));
+    assert_eq!(host.run(1).health, Health::Ready);
+    assert_eq!(host.executor.time_to_progress(host.now), None);
 }
