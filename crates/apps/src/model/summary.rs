@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use corediscover_base::table::lay_out;
 use corediscover_base::table::visible;
-use corediscover_catalog::schedule::application::{JOB_PREFIX, UnitName, accept_data_command};
+use corediscover_catalog::schedule::application::{
+    JOB_PREFIX, UnitName, accept_data_command, outdated_copy_advice,
+};
 use corediscover_catalog::schedule::detail::{self, UNHEALTHY, WAITS_FOR_DATA};
 use corediscover_catalog::schedule::jobs::{JobReport, is_scheduled};
 use corediscover_catalog::schedule::overview::Overview;
@@ -88,10 +90,10 @@ impl ReplicaRow {
         let logs = format!("`corediscover app -p {application} logs --tail 50 {service}` shows its output");
         let is_running = self.container.as_ref().is_some_and(|container| container.uptime_seconds.is_some());
         let advice = match &self.machine {
-            Some(node) if reason.starts_with(WAITS_FOR_DATA) => format!(
+            Some(node) if reason.starts_with(WAITS_FOR_DATA) => outdated_copy_advice(unit, reason).unwrap_or_else(|| format!(
                 "it starts by itself when the data is back on {node}. To start it with what is there now, run `{}`",
                 accept_data_command(unit, node)
-            ),
+            )),
             Some(_) if reason.starts_with(UNHEALTHY) => {
                 format!("{logs}. If it hangs, run `corediscover app -p {application} restart {service}`")
             }

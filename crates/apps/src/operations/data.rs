@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context as _;
+use corediscover_catalog::schedule::application::outdated_copy_advice;
 use corediscover_catalog::schedule::rows::Presence;
 use corediscover_host::hint::fault;
 use corediscover_scheduler::model::guard::{CopyReport, CopyState, Request};
@@ -207,7 +208,11 @@ impl DataCheck<'_> {
             let problem =
                 if is_anchored { recorded_data_problem(&store, report) } else { report.obstacle.clone() };
             if let Some(reason) = problem {
-                let fix = format!("bring the data back. {}", Self::waiver(group));
+                let fix = group
+                    .members
+                    .first()
+                    .and_then(|member| outdated_copy_advice(&member.unit.name, &reason))
+                    .unwrap_or_else(|| format!("bring the data back. {}", Self::waiver(group)));
                 return Err(group.problem(format!("its data is on {node}, but {reason}"), fix));
             }
             if report.state != CopyState::Unrecorded {

@@ -1,6 +1,6 @@
 //! Asks a unit's machine why the unit is not healthy.
 
-use corediscover_catalog::schedule::application::UnitName;
+use corediscover_catalog::schedule::application::{UnitName, outdated_copy_advice};
 use corediscover_catalog::schedule::detail::{self, MISSING_BUNDLES, NO_IMAGE, PULL_FAILED, WAITS_FOR_DATA};
 use corediscover_catalog::schedule::messages::Health;
 use corediscover_catalog::schedule::overview::Overview;
@@ -86,6 +86,8 @@ pub(super) fn explain(
     } else if reason.contains(NO_IMAGE) || reason.contains(PULL_FAILED) {
         "for a private registry, run `docker login`, and then `corediscover deploy --with-registry-auth`"
             .to_owned()
+    } else if let Some(advice) = outdated_copy_advice(unit, reason) {
+        advice
     } else if reason.contains(WAITS_FOR_DATA) {
         format!(
             "bring the data back. To start with what the machine has, run `corediscover deploy --without-data {}`",

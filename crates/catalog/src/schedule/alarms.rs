@@ -9,7 +9,7 @@ use corediscover_base::shell::{command_line, quote};
 use corediscover_base::unit_file::template_of;
 
 use super::Schedule;
-use super::application::{Declaration, UnitName, accept_data_command};
+use super::application::{Declaration, UnitName, accept_data_command, outdated_copy_advice};
 use super::attachments::{DIGEST_KEY, depends_on_instance};
 use super::detail::WAITS_FOR_DATA;
 use super::jobs::JobReport;
@@ -213,6 +213,23 @@ fn of_units(overview: &Overview, table: &Schedule, alarms: &mut Vec<Alarm>) {
     }
 }
 
+fn of_missing_data(name: &str, node: &str, detail: &str) -> Alarm {
+    let message = format!("{name} waits for its data on {node}");
+    let reason = detail.trim_start_matches(WAITS_FOR_DATA).trim_start_matches(": ");
+    if let Some(advice) = outdated_copy_advice(name, reason) {
+        return alarm(message, &format!("{reason}; {advice}"), explain_command(name));
+    }
+    alarm(
+        message,
+        &format!(
+            "{reason}. It starts by itself when the data is back. To start it with what {node} has now, run `{}` \
+             on your workstation",
+            accept_data_command(name, node)
+        ),
+        format!("findmnt --real # on {node}; mount the missing disk, or restore the data"),
+    )
+}
+
 fn of_copies(overview: &Overview, name: &str, unit: &UnitView, alarms: &mut Vec<Alarm>) {
     for (node, copy) in unit.current() {
         let presence = overview.machines.get(node).map_or(Presence::Dead, |machine| machine.presence);
@@ -221,16 +238,7 @@ fn of_copies(overview: &Overview, name: &str, unit: &UnitView, alarms: &mut Vec<
             |cause: &str| alarm(format!("{name} is not ready on {node}"), cause, log_command(name, node));
         alarms.push(match (copy.state.health, presence) {
             _ if copy.state.has_finished() || unit.respreads_from().is_some() => continue,
-            (Health::Failed, _) if copy.state.waits_for_data() => alarm(
-                format!("{name} waits for its data on {node}"),
-                &format!(
-                    "{}. It starts by itself when the data is back. To start it with what {node} has now, run `{}` \
-                     on your workstation",
-                    detail.trim_start_matches(WAITS_FOR_DATA).trim_start_matches(": "),
-                    accept_data_command(name, node)
-                ),
-                format!("findmnt --real # on {node}; mount the missing disk, or restore the data"),
-            ),
+            (Health::Failed, _) if copy.state.waits_for_data() => of_missing_data(name, node, detail),
             (Health::Failed, _) if copy.state.is_unhealthy() => {
                 alarm(format!("{name} is unhealthy on {node}"), detail, log_command(name, node))
             }

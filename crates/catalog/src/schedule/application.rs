@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use corediscover_base::shell::quote;
 use corediscover_base::unit_file::{resolve_specifiers, unit_options};
 
+use super::detail::moved_to;
 use super::messages::Health;
 use super::overview::{Overview, UnitView};
 use super::rows::{Phase, Presence};
@@ -121,6 +122,17 @@ pub fn accept_data_command(unit: &str, node: &str) -> String {
     };
     let [application, service, node] = [name.application, name.service, node].map(quote);
     format!("corediscover app -p {application} move --without-data{index} {service} {node}")
+}
+
+/// The advice for a unit whose machine has only an outdated copy, or `None` for another `reason`. Its command never
+/// names that machine, because whoever pastes it would start the unit on the old data.
+pub fn outdated_copy_advice(unit: &str, reason: &str) -> Option<String> {
+    let node = moved_to(reason)?;
+    Some(format!(
+        "if {node} still has the current data, run `{}` on your workstation. Otherwise name the machine whose data you \
+         want to use",
+        accept_data_command(unit, node)
+    ))
 }
 
 /// The assignments in the section of one unit.

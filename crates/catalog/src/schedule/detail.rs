@@ -55,6 +55,18 @@ pub fn restarted(count: u32, last_exit: &str) -> String {
     format!("it has restarted {count} {times} (last exit: {last_exit})")
 }
 
+const OUTDATED: &str = " is outdated here, because the data has moved to ";
+
+/// The reason why a unit must not start on the copy that a move has left behind.
+pub fn outdated_copy(store: &str, current_node: &str) -> String {
+    format!("{store}{OUTDATED}{current_node} (`move --without-data` to {current_node} uses the data there)")
+}
+
+/// The machine that has received the data, if the reason is an [`outdated_copy`].
+pub fn moved_to(reason: &str) -> Option<&str> {
+    Some(cause(reason).split_once(OUTDATED)?.1.split_once(" (")?.0)
+}
+
 /// Appends the last distinct lines of `log` to a cause.
 pub fn with_log(cause: &str, log: &str) -> String {
     let (mut lines, mut bytes) = (Vec::new(), 0);

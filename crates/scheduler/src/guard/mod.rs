@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use corediscover_catalog::schedule::STATE_DIRECTORY;
-use corediscover_catalog::schedule::application::accept_data_command;
+use corediscover_catalog::schedule::application::{accept_data_command, outdated_copy_advice};
 use corediscover_host::files::{MODE_PRIVATE, read_if_there, write_atomic};
 use corediscover_host::hint::fault;
 use corediscover_host::versioned::Format;
@@ -65,9 +65,11 @@ pub fn check(unit: &str, stores: &GuardedStores) -> anyhow::Result<Option<String
 pub fn require(unit: &str, stores: &GuardedStores) -> anyhow::Result<()> {
     let Some(reason) = check(unit, stores)? else { return Ok(()) };
     let command = accept_data_command(unit, "HOST");
-    let advice = format!(
-        "bring the data back. To start with what this machine has, run `{command}` on your workstation"
-    );
+    let advice = outdated_copy_advice(unit, &reason).unwrap_or_else(|| {
+        format!(
+            "bring the data back. To start with what this machine has, run `{command}` on your workstation"
+        )
+    });
     Err(fault(format!("{unit} waits for its data: {reason}"), advice))
 }
 

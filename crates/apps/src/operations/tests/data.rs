@@ -233,3 +233,29 @@ fn new_data_gets_no_machine_while_a_live_one_cannot_be_searched() {
         .assert_failure()
         .assert_prints("host-2 may already have docker volume shop_data");
 }
+
+#[test]
+fn hints_for_an_outdated_copy_name_the_machine_with_the_current_data() {
+    let cluster = cluster_after(&[FIRST]);
+    let (home, target) = (cluster.home("db").unwrap(), other_node(&cluster));
+    cluster.run(&Command::Move { service: "db", kind: MoveKind::WithData(target) }).assert_success();
+    cluster.pin_all_to(home);
+    cluster.wait(SETTLING_TIME);
+    let failure = |command: Command| cluster.run(&command).assert_failure().output.clone();
+    for output in [
+        cluster.troubles(),
+        cluster.overview().alarms.remove(0).cause,
+        failure(SECOND.deploy()),
+        failure(Command::Restart { service: "db" }),
+        failure(Command::Move { service: "db", kind: MoveKind::WithData(target) }),
+    ] {
+        assert!(
+            output.contains(&format!("`corediscover app -p shop move --without-data db {target}`")),
+            "{output}"
+        );
+        assert_eq!(output.matches("--without-data db").count(), 1, "{output}");
+    }
+    // The cluster's oracle panics if the database starts on the old copy.
+    cluster.run(&Command::Move { service: "db", kind: MoveKind::WithoutData(target) }).assert_success();
+    assert_eq!(cluster.ps()[0], "db:1 healthy");
+}

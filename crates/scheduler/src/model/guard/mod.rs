@@ -12,6 +12,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use corediscover_catalog::schedule::application::UnitName;
+use corediscover_catalog::schedule::detail::outdated_copy;
 use serde::{Deserialize, Serialize};
 
 pub use self::requests::{CopyReport, CopyState, Request};
@@ -121,10 +122,7 @@ impl Records {
             Some(Record::New) => return unmounted,
             Some(Record::Outdated { .. }) if injected!(OldCopyTrusted) => return None,
             Some(Record::Outdated { current_node }) => {
-                return Some(format!(
-                    "{store} is outdated here, because the data has moved to {current_node} \
-                     (`move --without-data` to {current_node} uses the data there)"
-                ));
+                return Some(outdated_copy(&store.to_string(), current_node));
             }
             Some(Record::Deleted) => return Some(format!("{store} was deleted with its application")),
             Some(Record::Current { .. }) if injected!(MissingDataIgnored) => return None,

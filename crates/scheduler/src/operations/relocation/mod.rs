@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use corediscover_base::shell::command_line;
-use corediscover_catalog::schedule::application::accept_data_command;
+use corediscover_catalog::schedule::application::{accept_data_command, outdated_copy_advice};
 use corediscover_catalog::schedule::change::Change;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::rows::Presence;
@@ -130,13 +130,13 @@ impl Mover<'_> {
             (&plan.transfer.from, guard::Request::Inspect { stores: Vec::from_iter(stores) });
         let reports = self.hosts.guard(from, &request)?.unwrap_or_default();
         let Some(reason) = reports.into_iter().find_map(|report| report.obstacle) else { return Ok(()) };
-        Err(fault(
-            format!("{from} does not have the data of {}: {reason}", plan.name),
+        let advice = outdated_copy_advice(&plan.name, &reason).unwrap_or_else(|| {
             format!(
                 "bring the data back. To accept what {from} has, run `{}` first",
                 accept_data_command(&plan.name, from)
-            ),
-        ))
+            )
+        });
+        Err(fault(format!("{from} does not have the data of {}: {reason}", plan.name), advice))
     }
 
     /// Executes the plans in order, until one fails.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use corediscover_catalog::schedule::change::Change;
 use corediscover_catalog::state::Catalog;
 use corediscover_scheduler::model::unit_data::Store;
 
@@ -109,6 +110,13 @@ impl TestCluster {
         for container in containers.filter(|one| one.service == service && one.state == State::Healthy) {
             container.state = State::Unhealthy;
         }
+    }
+
+    /// Changes all pins without a request to the machine's guard, as the restore of an older snapshot does.
+    pub(crate) fn pin_all_to(&self, node: &str) {
+        let names = self.overview().pins.into_keys();
+        let changes = names.map(|name| Change::Unpin { name, to: Some(node.to_owned()) }).collect();
+        self.inspect(|remote| remote.cluster.change(changes));
     }
 
     pub(crate) fn snapshot(&self) -> Catalog {

@@ -95,6 +95,12 @@ impl TestCluster {
         rows.iter().map(|row| format!("{} {}", row.image, row.state)).collect()
     }
 
+    /// The warnings and hints below the table of `app ps`.
+    pub(super) fn troubles(&self) -> String {
+        let snapshot = self.inspect(|remote| remote.snapshot(APPLICATION));
+        ReplicaRow::all(APPLICATION, &snapshot).iter().filter_map(|row| row.trouble(APPLICATION)).collect()
+    }
+
     /// The command and the outcome in each row of `app history`.
     pub(super) fn history(&self) -> Vec<String> {
         let stored = self.inspect(|remote| StoredRecord::read(remote, APPLICATION));
