@@ -145,6 +145,21 @@ fn of_lost_pin(name: &str, node: &str, problem: &str, table: &Schedule) -> Alarm
             ),
         );
     }
+    // `fleet unpin` would leave the anchors, and the services that share the data, on the lost machine.
+    if UnitName::parse(name).is_some_and(|name| name.replica().is_some()) {
+        return alarm(
+            message,
+            &format!(
+                "{problem}. If its data is gone for good, or was restored elsewhere, run `{}` on your workstation. \
+                 The service then starts with what HOST has, which may be nothing, or the outdated copy that a move \
+                 has left behind",
+                accept_data_command(name, "HOST")
+            ),
+            format!(
+                "corediscover fleet list-machines # bring {node} back with its disks, or move the service"
+            ),
+        );
+    }
     alarm(
         message,
         &format!(

@@ -259,3 +259,17 @@ fn hints_for_an_outdated_copy_name_the_machine_with_the_current_data() {
     cluster.run(&Command::Move { service: "db", kind: MoveKind::WithoutData(target) }).assert_success();
     assert_eq!(cluster.ps()[0], "db:1 healthy");
 }
+
+#[test]
+fn alarm_for_a_lost_machine_offers_the_move_that_starts_the_service_elsewhere() {
+    let cluster = cluster_after(&[FIRST]);
+    let (home, target) = (cluster.home("db").unwrap(), other_node(&cluster));
+    cluster.power_off(home);
+    cluster.wait(Duration::from_mins(10));
+    let alarms = format!("{:?}", cluster.overview().alarms);
+    assert!(alarms.contains("`corediscover app -p shop move --without-data db HOST`"), "{alarms}");
+    assert!(!alarms.contains("unpin"), "{alarms}");
+    cluster.accept_loss(&["shop_data"], &[target]);
+    cluster.run(&Command::Move { service: "db", kind: MoveKind::WithoutData(target) }).assert_success();
+    assert_eq!(cluster.ps()[0], "db:1 healthy");
+}
