@@ -1,6 +1,11 @@
 //! `corediscover force-leave`: marks a failed member as having left.
 
+use std::time::Duration;
+
 use corediscover_base::url::escape;
+use corediscover_catalog::schedule::STATE_PATH;
+use corediscover_catalog::schedule::overview::Overview;
+use corediscover_catalog::schedule::rows::Phase;
 use corediscover_client::{Client, ClientError, Member, Reply};
 use corediscover_network::cluster;
 
@@ -9,6 +14,8 @@ use super::{EXIT_SUCCESS, Output, block_on, usage_of};
 
 /// The `Status` of a live member in the API.
 const ALIVE: u8 = 1;
+/// Operators use this command during outages, when no server may respond.
+const PINS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Arguments of `force-leave`.
 #[derive(clap::Args)]
@@ -45,7 +52,30 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
              once `corediscover members` lists it as failed"
         ));
     }
+    if !args.wan
+        && let Some(warning) = block_on(async { Ok(pinned_data_warning(&client, node).await) })?
+    {
+        output.note(&warning);
+    }
     Ok(EXIT_SUCCESS)
+}
+
+/// Names the units whose data is on the machine, so that the operator does not give up its disks unknowingly.
+async fn pinned_data_warning(client: &Client, node: &str) -> Option<String> {
+    let request = client.get_json::<Overview>(STATE_PATH, &[("stale", "")]);
+    let overview = tokio::time::timeout(PINS_TIMEOUT, request).await.ok()?.ok()?;
+    let is_pinned = |name: &String| overview.pins.get(name).is_some_and(|pin| pin.node == node);
+    let units =
+        overview.units.iter().filter(|(name, unit)| unit.desired > Phase::Inactive && is_pinned(name));
+    let names: Vec<&str> = units.map(|(name, _)| name.as_str()).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "warning: {node} may have the only copy of the data of {}. Keep its disks: this command deletes no data, \
+             and the pins stay. `corediscover status` shows how to start these units on another machine, with or \
+             without a backup",
+            names.join(", ")
+        )
+    })
 }
 
 async fn is_live_peer(client: &Client, node: &str) -> Result<bool, ClientError> {

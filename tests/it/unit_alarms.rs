@@ -37,3 +37,22 @@ fn status_and_doctor_report_an_interrupted_update_and_the_fixes_need_no_list_of_
         assert!(code == 0 && output.contains("web"), "{fix}: {output}{errors}");
     }
 }
+
+#[test]
+fn force_leave_names_the_units_whose_data_is_on_the_machine() {
+    let machine = Machine::agent("m1", &["-dev"]).started();
+    formed(&[&machine], 1);
+    eventually(TIMEOUT, "the leader accepts a heartbeat", || {
+        machine.put("/v1/agent/scheduler", r#"{"Report": {"MachineID": "1"}}"#);
+        machine.get("/v1/scheduler/state").filter(|state| state["Machines"]["m1"].is_object())
+    });
+    let put = |name: &str| json!({"Put": {"Unit": {"Name": name, "Text": "[Service]\nExecStart=/bin/true"}, "Desired": "launched"}});
+    let changes =
+        json!([put("db.service"), put("web.service"), {"Unpin": {"Name": "db.service", "To": "m1"}}]);
+    assert!(machine.put("/v1/scheduler/changes", &changes.to_string()));
+    let (code, _, errors) = machine.types("corediscover force-leave m1");
+    assert!(
+        code == 0 && errors.contains("m1 may have the only copy of the data of db.service. Keep"),
+        "{errors}"
+    );
+}

@@ -86,7 +86,8 @@ impl Fleet {
                 }
                 Attempt::Absent(Absence::Down(node)) => {
                     output.note(&format!(
-                        "note: {name} is down. If it is lost, `corediscover force-leave {}` removes it from the cluster",
+                        "note: {name} is down. If it is lost, `corediscover force-leave {}` removes it from the cluster. \
+                         Keep its disks if services have their data there",
                         quote(&node)
                     ));
                     fleet.failed.push(name.clone());

@@ -52,7 +52,7 @@ pub fn run(machines: &MachineOptions, options: &Options, output: &mut dyn Consol
         return Err(fault(
             format!("nothing was changed: {} cannot be used", fleet.failed.join(", ")),
             "fix the errors above or leave these machines out. If a machine is gone for good, run \
-             `corediscover force-leave NAME` instead",
+             `corediscover force-leave NAME` instead, and keep its disks if services have their data there",
         ));
     }
     let receivers = fleet.machines.iter().zip(can_uninstall).filter(|(_, can)| !*can);
