@@ -55,8 +55,8 @@ pub(super) fn explain(
     Failure { unit, reason, is_timeout }: &Failure,
     since: i64,
 ) -> anyhow::Error {
+    let overview = remote.cluster.overview().unwrap_or_default();
     let read = || {
-        let overview = remote.cluster.overview().ok()?;
         // The machine's clock may differ from this one.
         let seconds = remote.process.timestamp().as_second() - since + 1;
         let journal = troubled_machine(remote, &overview, unit)?.journal(unit, seconds).ok()?;
@@ -107,6 +107,16 @@ pub(super) fn explain(
         )
     } else if *is_timeout {
         "check the service's healthcheck and the port of its route. If it needs more time, raise --wait-timeout".to_owned()
+    } else if overview
+        .units
+        .get(unit)
+        .is_some_and(|view| view.global && view.current().any(|(_, copy)| copy.state.health == Health::Ready))
+    {
+        format!(
+            "`corediscover app -p {} logs {}` shows more. To restart only the failed copy, run `systemctl restart {unit}` \
+             on its machine",
+            name.application, name.service
+        )
     } else {
         format!("`corediscover app -p {} logs {}` shows more", name.application, name.service)
     };

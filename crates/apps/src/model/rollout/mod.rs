@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use corediscover_base::duration;
 use corediscover_catalog::schedule::application::UnitName;
-use corediscover_catalog::schedule::detail::{self, NO_IMAGE, PULL_FAILED};
+use corediscover_catalog::schedule::detail::{self, MISSING_BUNDLES, NO_IMAGE, PULL_FAILED};
 use corediscover_catalog::schedule::messages::Health;
 use corediscover_catalog::schedule::overview::{CopyView, Overview, UnitView};
 use corediscover_catalog::schedule::rows::Phase;
@@ -31,6 +31,8 @@ use super::target::{Service, Target};
 const RECOVERY_TIME: Duration = Duration::from_secs(8);
 /// Many programs crash until their database accepts connections.
 const RECOVERY_TIME_WITH_NEW_DEPENDENCIES: Duration = Duration::from_secs(45);
+/// A copy of a global service is not restarted when its files arrive. Its machine checks for them every two minutes.
+const RECOVERY_TIME_WITHOUT_BUNDLES: Duration = Duration::from_secs(130);
 
 // No service has such a name.
 const STOPPING_SEQUENCE: &str = "(stopping)";
@@ -325,7 +327,13 @@ impl Rollout {
                         (copy.state.health == Health::Failed && !copy.state.is_unhealthy())
                             || (reruns && copy.state.has_completed())
                     };
-                    copies(unit).any(|(_, copy)| is_down(copy)).then(|| Order::Restart(unit.clone()))
+                    // A restart applies to all copies at once, so it would interrupt a global service that still runs.
+                    let runs_elsewhere = is_global(overview, unit)
+                        && copies(unit).any(|(node, copy)| {
+                            is_online(overview, node) && !is_down(copy) && !copy.state.has_completed()
+                        });
+                    (copies(unit).any(|(_, copy)| is_down(copy)) && !runs_elsewhere)
+                        .then(|| Order::Restart(unit.clone()))
                 };
                 units.iter().filter_map(order).collect()
             }
@@ -350,6 +358,10 @@ impl Rollout {
             }
         }
     }
+}
+
+fn is_global(overview: &Overview, unit: &str) -> bool {
+    overview.units.get(unit).is_some_and(|unit| unit.global)
 }
 
 impl Sequence {
@@ -403,12 +415,16 @@ impl Sequence {
                     continue;
                 }
                 Progress::Failed(reason) => {
-                    // The scheduler tries another machine for a unit whose image is missing.
-                    let recovery_time = self.recovery_time.max(if reason.contains(NO_IMAGE) {
-                        RECOVERY_TIME
-                    } else {
-                        Duration::ZERO
-                    });
+                    let recovery_time = self.recovery_time.max(
+                        if reason.contains(MISSING_BUNDLES) && is_global(overview, unit) {
+                            RECOVERY_TIME_WITHOUT_BUNDLES
+                        } else if reason.contains(NO_IMAGE) {
+                            // The scheduler tries another machine for a unit whose image is missing.
+                            RECOVERY_TIME
+                        } else {
+                            Duration::ZERO
+                        },
+                    );
                     if now >= *self.failing.entry(unit.clone()).or_insert(now) + recovery_time
                         || reason.contains(PULL_FAILED)
                     {

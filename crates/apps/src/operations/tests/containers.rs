@@ -100,3 +100,25 @@ fn spare_machine_has_the_image_of_a_movable_service_until_no_revision_uses_it() 
     cluster.run(&Command::Remove).assert_success();
     assert_eq!(["web", "db"].map(|repository| cluster.image_holders(repository)), [0, 0]);
 }
+
+#[test]
+fn repeated_deployment_restarts_a_global_service_only_if_no_copy_runs() {
+    let cluster = TestCluster::new();
+    let deploy = Command::Deploy(json!({"agent": {"image": "agent:1", "deploy": {"mode": "global"}}}));
+    cluster.run(&deploy).assert_success();
+    cluster.crash_on("host-2");
+    cluster.wait(Duration::from_secs(5));
+    cluster.take_observations();
+    cluster
+        .run(&deploy)
+        .assert_failure()
+        .assert_prints("host-2: ")
+        .assert_prints("To restart only the failed copy");
+    assert_eq!(cluster.take_observations().started, [""; 0]);
+
+    cluster.crash_on("host-1");
+    cluster.crash_on("host-3");
+    cluster.wait(Duration::from_secs(5));
+    cluster.run(&deploy).assert_success();
+    assert_eq!(cluster.ps(), ["agent:1 healthy"; 3]);
+}

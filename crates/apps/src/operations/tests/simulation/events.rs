@@ -112,6 +112,13 @@ impl TestCluster {
         }
     }
 
+    /// Makes the containers on one machine crash until they are restarted.
+    pub(crate) fn crash_on(&self, node: &str) {
+        for container in self.world().machine(node).containers.values_mut() {
+            container.state = State::CrashLoop;
+        }
+    }
+
     /// Changes all pins without a request to the machine's guard, as the restore of an older snapshot does.
     pub(crate) fn pin_all_to(&self, node: &str) {
         let names = self.overview().pins.into_keys();
