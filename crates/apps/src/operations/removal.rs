@@ -104,6 +104,8 @@ pub(super) fn remove(
     if with_volumes {
         delete_sent_files(remote, application, &snapshot)?;
         note_leftovers(remote, application, &snapshot, reporter)?;
+    } else {
+        warn_about_outdated_copies(remote, application, &snapshot, reporter);
     }
     if snapshot.units(application).any(|(_, version)| version.backup.is_some()) {
         let command = format!("corediscover app -p {application} backups --delete");
@@ -142,6 +144,44 @@ fn note_leftovers(
         ));
     }
     Ok(())
+}
+
+/// Compose knows nothing of a move, so it would start on the copy that has stayed on its machine.
+fn warn_about_outdated_copies(
+    remote: &Remote<'_>,
+    application: &str,
+    snapshot: &Snapshot,
+    reporter: &mut Reporter<'_>,
+) {
+    let overview = &snapshot.overview;
+    for (node, host) in remote.nodes(overview) {
+        let (stores, homes): (Vec<Store>, Vec<&String>) = snapshot
+            .anchors(application)
+            .filter_map(|(name, anchor)| Some((anchor.stores("").next()?, &overview.pins.get(name)?.node)))
+            .filter(|(_, home)| **home != node)
+            .unzip();
+        if stores.is_empty() {
+            continue;
+        }
+        // The application is removed, so an error must not make the command fail.
+        let reports =
+            host.guard(&guard::Request::Inspect { stores: stores.clone() }).unwrap_or_else(|error| {
+                let cause = hint::causes(&error);
+                reporter
+                    .console
+                    .note(&format!("warning: cannot search {node} for outdated copies of the data: {cause}"));
+                None
+            });
+        for ((store, home), report) in stores.iter().zip(homes).zip(reports.unwrap_or_default()) {
+            if report.state == guard::CopyState::Outdated && report.has_content == Some(true) {
+                reporter.console.note(&format!(
+                    "warning: the current data of {store} is on {home}, so `docker compose up` on {node} would start on \
+                     an outdated copy. To bring the data there, deploy the application again, and run \
+                     `corediscover app -p {application} move SERVICE {node}`"
+                ));
+            }
+        }
+    }
 }
 
 /// Marks the copies that release 0.4, or a move during an outage, has left behind without a mark.

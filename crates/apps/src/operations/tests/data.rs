@@ -273,3 +273,15 @@ fn alarm_for_a_lost_machine_offers_the_move_that_starts_the_service_elsewhere() 
     cluster.run(&Command::Move { service: "db", kind: MoveKind::WithoutData(target) }).assert_success();
     assert_eq!(cluster.ps()[0], "db:1 healthy");
 }
+
+#[test]
+fn removal_warns_that_compose_would_start_on_the_copy_that_a_move_has_left() {
+    let cluster = cluster_after(&[FIRST]);
+    let unmoved = cluster.fork().run(&Command::Remove);
+    assert!(!unmoved.assert_success().output.contains("warning"), "{}", unmoved.output);
+    let (home, target) = (cluster.home("db").unwrap(), other_node(&cluster));
+    cluster.run(&Command::Move { service: "db", kind: MoveKind::WithData(target) }).assert_success();
+    cluster.run(&Command::Remove).assert_success().assert_prints(&format!(
+        "shop_data is on {target}, so `docker compose up` on {home} would start on an outdated copy"
+    ));
+}
