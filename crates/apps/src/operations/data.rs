@@ -199,8 +199,12 @@ impl DataCheck<'_> {
         let is_lost =
             report.obstacle.is_some() && matches!(report.state, CopyState::Current | CopyState::Outdated);
         if self.is_waived(group) {
-            warnings.push(match report.has_content {
-                Some(false) => format!("warning: {node} has no data in {store}, so it starts empty"),
+            warnings.push(match (&report.unmounted, report.has_content) {
+                (Some(point), _) => format!(
+                    "warning: on {node}, {store} belongs on {point}, which is not mounted, so the service waits. Mount the \
+                     disk, or remove it from /etc/fstab if it is gone for good"
+                ),
+                (None, Some(false)) => format!("warning: {node} has no data in {store}, so it starts empty"),
                 _ => format!("note: the data that {node} has in {store} is used from now on"),
             });
         } else if !is_unrecorded && (first_content.is_none() || is_lost) {

@@ -285,3 +285,16 @@ fn removal_warns_that_compose_would_start_on_the_copy_that_a_move_has_left() {
         "shop_data is on {target}, so `docker compose up` on {home} would start on an outdated copy"
     ));
 }
+
+#[test]
+fn deployment_without_data_warns_that_the_service_waits_for_an_unmounted_disk() {
+    let (cluster, services) = (TestCluster::new(), json!({"db": database("bind", &["/mnt/disk/pg"])}));
+    cluster.run(&Command::Deploy(services.clone())).assert_success();
+    let home = cluster.home("db").unwrap();
+    cluster.reboot(home, false);
+    cluster.replace_path(home, "/mnt/disk/pg");
+    cluster.wait(SETTLING_TIME);
+    let run = cluster.run(&Command::DeployConfirmed { services, without_data: Some("db") });
+    run.assert_failure().assert_prints("which is not mounted, so the service waits. Mount the disk");
+    assert!(!run.output.contains("is used from now on"), "{}", run.output);
+}

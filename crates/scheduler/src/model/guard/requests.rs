@@ -56,6 +56,9 @@ pub struct CopyReport {
     /// The reason why a writer would have to wait.
     pub obstacle: Option<String>,
     pub is_missing: bool,
+    /// See [`Found::unmounted`]. A writer waits for that disk even after [`Request::Accept`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unmounted: Option<String>,
 }
 
 /// The kind of a store's [`Record`].
@@ -118,6 +121,7 @@ impl Records {
                 Some(Record::Deleted) => CopyState::Deleted,
             },
             is_missing: found.is_some_and(|found| !found.exists),
+            unmounted: found.and_then(|found| found.unmounted.clone()),
             has_content: found.map(|found| found.has_content),
             obstacle: found.and_then(|found| self.judge(store, found)),
         }
