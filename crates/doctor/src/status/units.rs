@@ -1,5 +1,6 @@
 //! Formats the scheduler's units for `status`, `fleet status` and `explain`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use corediscover_base::count::counted;
@@ -63,12 +64,28 @@ pub fn headline(overview: &Overview) -> String {
 /// The table of applications; empty if there are none.
 fn applications(overview: &Overview) -> String {
     let mut rows = vec![["Application", "Service", "Ready"].map(str::to_owned)];
+    let mut states: BTreeMap<(&str, &str), String> = BTreeMap::new();
     for (application, services) in overview.applications() {
-        rows.extend(services.into_iter().map(|(service, Tally { ready, total })| {
+        for (service, Tally { ready, total }) in services {
             let tally = if total == 0 { "scheduled job".to_owned() } else { format!("{ready} of {total}") };
-            [application.to_owned(), service.to_owned(), tally]
-        }));
+            states.insert((application, service), tally);
+        }
     }
+    // A stopped service has no alarm, so only this row shows that it was forgotten.
+    let loaded = overview.units.iter().filter(|(_, unit)| unit.desired == Phase::Loaded);
+    let replicas =
+        loaded.filter_map(|(name, _)| UnitName::parse(name)).filter(|name| name.replica().is_some());
+    for key in replicas.map(|name| (name.application, name.service)).collect::<BTreeSet<_>>() {
+        states
+            .entry(key)
+            .and_modify(|state| state.push_str(", and others are stopped"))
+            .or_insert_with(|| "stopped".to_owned());
+    }
+    rows.extend(
+        states
+            .into_iter()
+            .map(|((application, service), state)| [application.to_owned(), service.to_owned(), state]),
+    );
     if rows.len() == 1 { String::new() } else { format!("\n{}", lay_out(&rows)) }
 }
 
@@ -116,4 +133,28 @@ pub fn details(overview: &Overview, name: &str, unit: &UnitView) -> String {
     );
     lines.extend(unit.moves.iter().map(|entry| format!("  {}", dated(entry))));
     lines.iter().map(|line| indented(line) + "\n").collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Overview, Phase, UnitView, table};
+
+    #[test]
+    fn stopped_replicas_are_listed_with_their_application() {
+        let units = [
+            ("db@1", Phase::Loaded),
+            ("old@v1", Phase::Inactive),
+            ("web@v1-1", Phase::Launched),
+            ("web@v1-2", Phase::Loaded),
+        ];
+        let units = units.map(|(name, desired)| {
+            (format!("app.shop.{name}.service"), UnitView { desired, ..UnitView::default() })
+        });
+        let text = table(&Overview { units: units.into(), ..Overview::default() }).unwrap();
+        let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(
+            words.contains("Ready shop db stopped shop web 0 of 1, and others are stopped Unit"),
+            "{text}"
+        );
+    }
 }
