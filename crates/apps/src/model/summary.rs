@@ -7,7 +7,7 @@ use corediscover_base::table::visible;
 use corediscover_catalog::schedule::application::{
     JOB_PREFIX, UnitName, accept_data_command, outdated_copy_advice,
 };
-use corediscover_catalog::schedule::detail::{self, UNHEALTHY, WAITS_FOR_DATA};
+use corediscover_catalog::schedule::detail::{self, MISSING_BUNDLES, UNHEALTHY, WAITS_FOR_DATA};
 use corediscover_catalog::schedule::jobs::{JobReport, is_scheduled};
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_scheduler::fleetctl::scheduled::is_online;
@@ -20,6 +20,9 @@ use super::record::{Record, Revision};
 use super::restart::STAND_IN;
 use super::snapshot::Snapshot;
 use super::stopping::stop_progress;
+
+/// The advice for a machine that lacks an application's sent files.
+pub const SEND_BUNDLES: &str = "`corediscover deploy` sends the files of the current version to all machines";
 
 /// A table with a header. Empty cells get a dash.
 pub fn table<const N: usize>(header: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
@@ -94,6 +97,7 @@ impl ReplicaRow {
                 "it starts by itself when the data is back on {node}. To start it with what is there now, run `{}`",
                 accept_data_command(unit, node)
             )),
+            Some(_) if reason == MISSING_BUNDLES => SEND_BUNDLES.to_owned(),
             Some(_) if reason.starts_with(UNHEALTHY) => {
                 format!("{logs}. If it hangs, run `corediscover app -p {application} restart {service}`")
             }
@@ -234,6 +238,10 @@ fn state(overview: &Overview, unit: &str, node: Option<&str>) -> (&'static str, 
         Progress::Done => ("healthy", String::new()),
         Progress::Failed(reason) if copy.is_some_and(|copy| copy.state.waits_for_data()) => {
             ("waiting", short(&reason))
+        }
+        // The executor reports missing files like a missing image, with the real cause in the log.
+        Progress::Failed(_) if copy.is_some_and(|copy| copy.state.lacks_bundles()) => {
+            ("failed", MISSING_BUNDLES.to_owned())
         }
         Progress::Waiting(reason) => ("waiting", short(&reason)),
         Progress::Failed(reason) => ("failed", short(&reason)),

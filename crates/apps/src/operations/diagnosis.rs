@@ -10,7 +10,7 @@ use corediscover_scheduler::model::executor::CLEAN_EXITS;
 use super::connection::Host;
 use super::remote::Remote;
 use crate::model::rollout::Failure;
-use crate::model::summary::label;
+use crate::model::summary::{SEND_BUNDLES, label};
 
 /// In these states, a replica's healthcheck has not failed yet.
 const BEFORE_THE_CHECK: [&str; 4] =
@@ -82,7 +82,7 @@ pub(super) fn explain(
     };
     let name = UnitName::parse(unit).unwrap_or(UnitName { application: "", service: "", instance: "" });
     let advice = if reason.contains(MISSING_BUNDLES) {
-        "`corediscover deploy` sends the files of the current version to all machines".to_owned()
+        SEND_BUNDLES.to_owned()
     } else if reason.contains(NO_IMAGE) || reason.contains(PULL_FAILED) {
         "for a private registry, run `docker login`, and then `corediscover deploy --with-registry-auth`"
             .to_owned()

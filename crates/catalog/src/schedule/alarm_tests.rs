@@ -1,6 +1,6 @@
 //! Every launched unit that is not known to work has an alarm.
 
-use crate::schedule::detail::{FINISHED, with_log};
+use crate::schedule::detail::{FINISHED, MISSING_BUNDLES, NO_IMAGE, with_log};
 use crate::schedule::messages::{Health, UnitState};
 use crate::schedule::overview::{CopyView, MachineView, Overview, UnitView};
 use crate::schedule::rows::{Phase, Presence};
@@ -84,4 +84,14 @@ fn scheduled_job_has_an_alarm_only_after_a_failed_run_or_during_an_overdue_one()
         let found = alarms::of(&overview, &Schedule::default());
         assert_eq!(found.into_iter().map(|alarm| alarm.message).collect::<String>(), expected);
     }
+}
+
+#[test]
+fn alarm_for_missing_files_names_the_command_that_sends_them() {
+    let mut unit = launched("x", Health::Failed);
+    unit.copies.get_mut("a").unwrap().state.detail = with_log(NO_IMAGE, MISSING_BUNDLES);
+    let overview =
+        Overview { units: [("app.shop.web@1.service".to_owned(), unit)].into(), ..Overview::default() };
+    let cause = alarms::of(&overview, &Schedule::default()).remove(0).cause;
+    assert!(cause.starts_with(MISSING_BUNDLES) && cause.contains("`corediscover deploy`"), "{cause}");
 }

@@ -11,7 +11,7 @@ use corediscover_base::unit_file::template_of;
 use super::Schedule;
 use super::application::{Declaration, UnitName, accept_data_command, outdated_copy_advice};
 use super::attachments::{DIGEST_KEY, depends_on_instance};
-use super::detail::WAITS_FOR_DATA;
+use super::detail::{MISSING_BUNDLES, WAITS_FOR_DATA};
 use super::jobs::JobReport;
 use super::messages::Health;
 use super::overview::{Alarm, Overview, UnitView};
@@ -254,6 +254,11 @@ fn of_copies(overview: &Overview, name: &str, unit: &UnitView, alarms: &mut Vec<
         alarms.push(match (copy.state.health, presence) {
             _ if copy.state.has_finished() || unit.respreads_from().is_some() => continue,
             (Health::Failed, _) if copy.state.waits_for_data() => of_missing_data(name, node, detail),
+            (Health::Failed, _) if copy.state.lacks_bundles() => alarm(
+                format!("{name} has failed on {node}"),
+                &format!("{MISSING_BUNDLES}. To send them, {} on your workstation", replace_advice(&[name])),
+                explain_command(name),
+            ),
             (Health::Failed, _) if copy.state.is_unhealthy() => {
                 alarm(format!("{name} is unhealthy on {node}"), detail, log_command(name, node))
             }

@@ -141,6 +141,10 @@ impl UnitState {
         self.detail.starts_with(WAITS_FOR_DATA)
     }
 
+    pub fn lacks_bundles(&self) -> bool {
+        cause(&self.detail) == NO_IMAGE && self.detail.contains(MISSING_BUNDLES)
+    }
+
     pub fn is_unhealthy(&self) -> bool {
         self.detail.starts_with(UNHEALTHY)
     }

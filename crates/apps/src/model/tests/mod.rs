@@ -10,6 +10,7 @@ mod networks;
 mod pinning;
 mod record;
 mod rollout;
+mod summary;
 mod translate;
 
 use std::path::Path;
