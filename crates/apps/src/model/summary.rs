@@ -51,6 +51,16 @@ pub fn is_outdated(overview: &Overview, unit: &str) -> bool {
     })
 }
 
+/// The warnings for the removed units of these services, or of all if there are none, that have not ended yet.
+pub fn still_stopping(overview: &Overview, application: &str, services: &[String]) -> Vec<String> {
+    let is_selected = |name: UnitName<'_>| {
+        name.application == application
+            && (services.is_empty() || services.iter().any(|service| service == name.service))
+    };
+    let units = overview.stopping.iter().filter(|unit| UnitName::parse(unit).is_some_and(is_selected));
+    units.map(|unit| format!("warning: {} was removed, but it is still stopping", label(unit))).collect()
+}
+
 /// One copy of a replica or job.
 #[derive(Debug, Clone, Serialize)]
 pub struct ReplicaRow {

@@ -13,7 +13,7 @@ use super::ssh::connect;
 use super::stored_record::{self, StoredRecord};
 use super::{Access, Reporter, containers, https, unknown_application};
 use crate::model::stopping::is_stopped;
-use crate::model::summary::{HistoryRow, ReplicaRow, label, table};
+use crate::model::summary::{HistoryRow, ReplicaRow, label, still_stopping, table};
 use crate::model::unit::application_of;
 
 pub fn list(access: &Access, reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
@@ -83,12 +83,7 @@ pub fn ps(
             }
         }
     }
-    let stopping = snapshot.overview.stopping.iter().filter(|unit| {
-        UnitName::parse(unit).is_some_and(|name| name.application == application && services.is_empty())
-    });
-    warnings.extend(
-        stopping.map(|unit| format!("warning: {} was removed, but it is still stopping", label(unit))),
-    );
+    warnings.extend(still_stopping(&snapshot.overview, application, services));
     for row in &mut rows {
         let report = row.machine.as_ref().and_then(|node| reports.get(node)?.get(&row.unit));
         row.container = Some(report.cloned().unwrap_or_default());
