@@ -94,8 +94,9 @@ async fn token_check_adds_no_round_trip_to_forwarded_requests() {
 
 #[tokio::test]
 async fn blocking_query_returns_a_higher_index_when_its_permissions_change() {
-    for path in ["/v1/catalog/nodes?stale", "/v1/kv/?keys"] {
+    for path in ["/v1/catalog/nodes?stale", "/v1/kv/?keys", "/v1/config/service-defaults?stale"] {
         let subject = start("").await;
+        subject.manage("PUT", "/v1/config", r#"{"Kind": "service-defaults", "Name": "kept"}"#).await;
         let mut index = subject.send_as(READER.0, "GET", path, "").await.index();
         for rules in [RULES, ""] {
             let path = format!("{path}&index={index}");

@@ -8,7 +8,7 @@ use crate::handlers::{config, internal, snapshot};
 routes! {
     /// Returns a configuration entry, or lists the entries of a kind.
     GET "/v1/config/*" => config::get.await,
-        permission: PerItem, acls: Optional, recheck: Read, audit: ConfigEntries,
+        permission: PerItem, acls: Optional, recheck: FilteredRead, audit: ConfigEntries,
         new_member: Waits, forward: OnRequest, body: General, headers: Plain, log: Path;
 
     /// Deletes a configuration entry.
