@@ -321,6 +321,10 @@ fn advice_for(code: u16, body: &str) -> Option<&'static str> {
             "pass a token that the other datacenter accepts with --token-file, such as a global token of the primary",
         ),
         403 if body.contains("lacks permission") => Some(TOKEN_ADVICE),
+        403 if body.contains("ACL system must be bootstrapped") => Some(
+            "this cluster has no management token yet; create one with `corediscover acl bootstrap`, or set \
+             `acl.tokens.initial_management` on the servers and restart them",
+        ),
         403 if body.contains("ACL not found") => Some(
             "the token was deleted, has expired, or is not a SecretID of this cluster; pass another token with \
              --token-file or CONSUL_HTTP_TOKEN_FILE",
@@ -384,12 +388,19 @@ mod tests {
     use clap::Parser as _;
     use corediscover_client::Address;
 
-    use super::ConnectionArgs;
+    use super::{ConnectionArgs, refusal};
 
     #[derive(clap::Parser)]
     struct Line {
         #[command(flatten)]
         connection: ConnectionArgs,
+    }
+
+    #[test]
+    fn hint_before_the_acl_bootstrap_does_not_blame_the_token() {
+        let body = corediscover_agent_core::acl::Denied::NotBootstrapped.to_string();
+        let (_, advice) = refusal("Error", 403, &body);
+        assert!(advice.unwrap().contains("`corediscover acl bootstrap`"), "{advice:?}");
     }
 
     #[test]
