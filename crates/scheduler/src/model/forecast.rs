@@ -38,7 +38,15 @@ pub fn unmovable(
         .units
         .into_iter()
         .filter(|(name, _)| overview.units.get(name).is_some_and(has_to_move))
-        .filter_map(|(name, unit)| Some((name, unit.exclusions()?)))
+        .filter_map(|(name, mut unit)| {
+            // The drain is only simulated, so it must not appear as a reason.
+            let reasons = unit.excluded.as_mut()?;
+            reasons.retain(|node, _| !nodes.contains(node));
+            if let Some(pin) = overview.pins.get(&name).filter(|pin| nodes.contains(&pin.node)) {
+                reasons.insert(pin.node.clone(), "the unit is pinned to this machine".to_owned());
+            }
+            Some((name, unit.exclusions()?))
+        })
         .collect()
 }
 

@@ -129,3 +129,13 @@ fn replaced_unit_that_fits_nowhere_else_is_reported() {
         Forecast::of_deployment(&cluster.table().overview(), &files_of(&cluster), &[&*new], Phase::Launched);
     assert_eq!(forecast.unplaced.keys().collect::<Vec<_>>(), ["old.service"]);
 }
+
+#[test]
+fn reasons_mention_only_the_drains_that_exist() {
+    let mut cluster = Cluster::of(&["a"]);
+    cluster.start("web", "");
+    cluster.join("b");
+    cluster.drain("b", Drain::Move);
+    let stuck = unmovable(&cluster.table().overview(), &files_of(&cluster), &["a".to_owned()]);
+    assert_eq!(stuck["web.service"], "no other machine can run it: b: it is drained");
+}

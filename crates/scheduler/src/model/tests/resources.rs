@@ -169,7 +169,9 @@ fn forecasts_consider_memory() {
         .map(|(name, unit)| (name.clone(), SignedUnit::clone(&unit.signed)))
         .collect();
     let overview = cluster.table().overview();
-    assert!(unmovable(&overview, &files, &["a".into()])["web.service"].contains("b: it has 2 GiB"));
+    let stuck = unmovable(&overview, &files, &["a".into()]);
+    assert!(stuck["web.service"].contains("b: it has 2 GiB"));
+    assert!(stuck["db.service"].ends_with("a: the unit is pinned to this machine"), "{stuck:?}");
     let forecast = Forecast::of_unpinning(&overview, &files, "db.service", Some("b")).unwrap();
     assert!(forecast.unplaced["db.service"].contains("b: it has 2 GiB"));
 }
