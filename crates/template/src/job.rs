@@ -193,7 +193,7 @@ impl Job {
     }
 
     /// Whether the template's text mentions both `pkiCert` and this field of its result. A function such as `toJSON`
-    /// counts as a mention, because it can write every field.
+    /// counts as a mention, because it can write every field, and so does a bare `.`.
     pub(super) fn mentions_certificate_field(&self, field: &str) -> bool {
         let is_encoder = |word: &str| {
             let formats = ["JSON", "Json", "YAML", "TOML"];
@@ -201,7 +201,18 @@ impl Job {
             word == "spew" || (is_conversion && formats.iter().any(|format| word.contains(format)))
         };
         let mut words = self.source.split(|letter: char| !letter.is_ascii_alphanumeric());
-        self.source.contains("pkiCert") && words.any(|word| word == field || is_encoder(word))
+        self.source.contains("pkiCert")
+            && (words.any(|word| word == field || is_encoder(word)) || self.has_bare_dot())
+    }
+
+    /// Whether an action uses the whole current value, as `{{ . }}` and `{{ printf "%v" . }}` do.
+    fn has_bare_dot(&self) -> bool {
+        let options = &self.settings.options;
+        let left = if options.left_delimiter.is_empty() { "{{" } else { &options.left_delimiter };
+        let right = if options.right_delimiter.is_empty() { "}}" } else { &options.right_delimiter };
+        let actions = self.source.split(left).skip(1).filter_map(|rest| rest.split(right).next());
+        let is_separator = |letter: char| letter.is_whitespace() || "()|".contains(letter);
+        actions.flat_map(|action| action.split(is_separator)).any(|word| word == ".")
     }
 
     /// The name of one of the template's queries in logs and errors.
@@ -240,10 +251,9 @@ mod tests {
     use crate::model::{Options, Question, Scope};
     use crate::settings::{Source, TemplateSettings};
 
-    #[test]
-    fn failed_template_renders_again_when_the_value_is_corrected() {
-        let settings = TemplateSettings {
-            source: Source::Text("{{ key \"port\" | parseInt }}".to_owned()),
+    fn settings_of(text: &str) -> TemplateSettings {
+        TemplateSettings {
+            source: Source::Text(text.to_owned()),
             destination: None,
             options: Options::default(),
             file: FileSettings::default(),
@@ -251,7 +261,23 @@ mod tests {
             command: None,
             wait: None,
             error_is_fatal: false,
-        };
+        }
+    }
+
+    #[test]
+    fn bare_dot_in_an_action_may_render_the_issuer() {
+        for (body, expected) in
+            [("{{.}}", true), ("{{ print . | trimSpace }}", true), ("{{ .Cert }} . ", false)]
+        {
+            let text = [r#"{{ with pkiCert "pki/issue/web" }}"#, body, "{{ end }}"].concat();
+            let job = Job::new(settings_of(&text), Instant::now()).unwrap();
+            assert_eq!(job.mentions_certificate_field("CA"), expected, "{body}");
+        }
+    }
+
+    #[test]
+    fn failed_template_renders_again_when_the_value_is_corrected() {
+        let settings = settings_of("{{ key \"port\" | parseInt }}");
         let question = Question::Key { path: "port".to_owned(), scope: Scope::default() };
         let answer = |base64: &str| {
             let body = format!(r#"[{{"Key": "port", "Value": "{base64}"}}]"#);

@@ -116,7 +116,7 @@ fn ca_file_is_not_emptied_while_vault_is_sealed() {
 
 #[test]
 fn file_with_the_chain_or_the_whole_result_is_kept_while_vault_is_sealed() {
-    for value in [".CAChain | join \"\"", "toJSON ."] {
+    for value in [".CAChain | join \"\"", "toJSON .", "print ."] {
         let fixture = Fixture::without_agent();
         let body =
             r#"{{ .Cert }}{{ .Key }}{{ VALUE | writeToFile "copy" "" "" "0600" }}"#.replace("VALUE", value);
