@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use corediscover_catalog::schedule::detail::restarted;
 use corediscover_catalog::schedule::jobs::{self, CurrentRun, JobReport, LastRun};
+use corediscover_catalog::schedule::rows::Move;
 use serde_json::{Map, Value, json};
 
 use super::chromium::Page;
@@ -115,6 +116,37 @@ fn shows_the_services_of_an_application_and_why_a_deployment_failed() {
     page.assert_accessible("applications");
     assert_eq!(page.value(&format!("{MAIN}.querySelectorAll('img, script').length")), Ok(json!(0)));
     assert_eq!(page.troubles, [""; 0]);
+}
+
+#[test]
+fn service_is_healthy_while_a_replica_spreads_to_another_machine() {
+    let _network = isolate();
+    let machine = started(&["-dev"]);
+    let mut page = page_of(&machine, "units");
+    let copy = |role: &str, health: &str| json!({ "Role": role, "UpToDate": true, "State": { "Health": health, "Detail": "" } });
+    let state = json!({
+        "Machines": { "m1": { "Presence": "online" }, "m2": { "Presence": "online" } },
+        "Units": { "app.shop.web@v1-1.service": {
+            "Desired": "launched",
+            "Copies": { "m1": copy("outgoing", "ready"), "m2": copy("current", "pending") },
+            "Moves": [{ "From": "m1", "To": "m2", "Reason": Move::RESPREAD }],
+        } },
+        "Alarms": [],
+    });
+    // The test has only one machine, so it replaces the body of the agent's responses.
+    let script = format!(
+        "(real => {{
+            window.fetch = async (...request) => {{
+                const response = await real(...request);
+                const isState = response.url.includes('/v1/scheduler/state');
+                return isState ? new Response(JSON.stringify({state}), response) : response;
+            }};
+            return true;
+        }})(window.fetch)"
+    );
+    page.value(&script).unwrap();
+    page.view("applications", None, "web@v1-1");
+    page.shows(&["web healthy", "1 of 1 ready", "moving web@v1-1 on m1"]);
 }
 
 #[test]

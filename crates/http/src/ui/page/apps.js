@@ -17,6 +17,8 @@ const UNIT = /^app\.([^.@]*)\.([^@]*)@(.*)\.service$/;
 const REPLICA = /^(?!job-|run-)(?:(.*)-)?\d+$/;
 // This string is defined in `detail.rs`.
 const RESTARTED = /^it has restarted (\d+) times? /;
+// This string is defined in `handover.rs`.
+const RESPREAD = 'it has more replicas of the service than another machine';
 const ANY_MACHINE = 'ANY-MACHINE';
 const REPLICAS_SHOWN = 5;
 const OUTCOMES = new Map([
@@ -61,6 +63,13 @@ function recordOf(entry) {
   }
 }
 
+/** Whether the old copy keeps serving while the replica spreads to another machine. Such a move is not a problem. */
+function isSpreading(unit, machines) {
+  const move = unit.Moves.at(-1);
+  const copy = move?.Reason === RESPREAD ? unit.Copies[move.From] : undefined;
+  return copy?.Role === 'outgoing' && copy.State.Health === 'ready' && machines[move.From].Presence === 'online';
+}
+
 /** One row for each copy of a replica or job that is meant to run. Inactive units only store versions. */
 function copiesOf(overview) {
   return Object.entries(overview.Units).flatMap(([id, unit]) => {
@@ -68,7 +77,8 @@ function copiesOf(overview) {
     const [replica, isJob] = [REPLICA.exec(instance), instance.startsWith('job-')];
     if (unit.Desired !== 'launched' || !(replica || isJob)) return [];
     const excluded = Object.entries(unit.Excluded ?? {}).map(([node, reason]) => `${node}: ${reason}`).join('; ');
-    const current = rowsOf(id, overview).filter(row => unit.Copies[row.node]?.Role === 'current');
+    const role = isSpreading(unit, overview.Machines) ? 'outgoing' : 'current';
+    const current = rowsOf(id, overview).filter(row => unit.Copies[row.node]?.Role === role);
     // As in the scheduler's own count, a replica without a current copy is one replica that is not ready.
     const unplaced = { id, state: ['critical', 'not placed'], detail: excluded && `no machine can run it: ${excluded}` };
     return (current.length > 0 ? current : [unplaced]).map(row => {
