@@ -67,9 +67,9 @@ fn application_is_operated_from_a_workstation_that_reaches_one_machine() {
 /// From here on, the second machine allows only one SSH session, which the runner has to give up for an upload.
 fn update_sends_one_layer(project: &Project, machines: &[Machine]) {
     machines[1].shell("echo 'MaxSessions 1' >/etc/ssh/sshd_config.d/sessions.conf && systemctl reload ssh");
-    let output = project.run(&format!("echo 2 >web/version; {DEPLOY} 2>&1"));
+    let output = project.run(&format!("echo 1.1 >web/version; {DEPLOY} 2>&1"));
     assert_eq!(output.matches(" KiB; it had 2 of 3 layers)").count(), machines.len(), "{output}");
-    assert_eq!(project.run("corediscover app exec web cat /etc/version").trim(), "2");
+    assert_eq!(project.run("corediscover app exec web cat /etc/version").trim(), "1.1");
 }
 
 fn documented_commands_work(project: &Project) {
@@ -90,7 +90,7 @@ fn documented_commands_work(project: &Project) {
         }
     });
     assert_has(&project.run(&start), "web-3 is healthy");
-    assert_eq!(project.run(&format!("{copy}; cat backup/version")), "1\n");
+    assert_eq!(project.run(&format!("{copy}; cat backup/version")), "1.1\n");
     assert_eq!(project.run(&stats).lines().count(), 5);
 
     let places = |rows: &[Value]| {
