@@ -11,7 +11,8 @@ use corediscover_catalog::schedule::Schedule;
 use corediscover_catalog::state::Catalog;
 use corediscover_catalog::state::tables::acl::{AclMachines, AclTokens, Token};
 use corediscover_client::{Client, Query, Reply};
-use corediscover_host::hint::{HINT_PREFIX, WithHint as _};
+use corediscover_host::console::Console as _;
+use corediscover_host::hint::{HINT_PREFIX, WithHint as _, fault};
 use corediscover_host::platform::{HostPlatform, Platform as _};
 use corediscover_scheduler::model::restore;
 use corediscover_snapshot::snapshot_file;
@@ -87,6 +88,9 @@ pub(super) fn run(args: &Args, output: &mut Output) -> anyhow::Result<Outcome> {
 
 async fn restore(args: &Args, client: Client, bytes: Bytes, output: &mut Output) -> anyhow::Result<u8> {
     let query = args.connection.query();
+    if !args.only_units {
+        confirm_datacenter(&client, &query, &bytes, output).await?;
+    }
     // This is read first, because the restore may delete the caller's token.
     let before = Summary::of_cluster(&client, &query).await;
     if args.only_units {
@@ -94,10 +98,6 @@ async fn restore(args: &Args, client: Client, bytes: Bytes, output: &mut Output)
         let before = before.hint("pass a management token, and point --http-addr at a server")?;
         return units::submit(&client, &before.schedule, saved.catalog.table(), output).await;
     }
-    let datacenter = match query.iter().find(|(name, _)| *name == "dc") {
-        Some((_, name)) => Some((*name).to_owned()),
-        None => client.catalog_datacenters().await.unwrap_or_default().into_iter().next(),
-    };
     let response = client.restore_snapshot(&query, bytes.clone()).await;
     let Some(reply) = accepted(response, "Error restoring snapshot", output)? else {
         if let Some(advice) = advice_for(&bytes) {
@@ -108,8 +108,6 @@ async fn restore(args: &Args, client: Client, bytes: Bytes, output: &mut Output)
     output.data("Restored snapshot\n")?;
     let compared = snapshot_file::read(&bytes).map_err(anyhow::Error::new).and_then(|file| {
         output.data(&file.consul.as_ref().map(left_out).unwrap_or_default())?;
-        let origin = file.consul.as_ref().map(|report| report.datacenter.as_str());
-        warn_about_datacenter(&file.catalog, origin, datacenter.as_deref(), output);
         let has_tokens = file.catalog.table::<AclTokens>().all().any(|token| token.accessor_id != ANONYMOUS);
         if has_tokens && !reply.denies_by_default() {
             output.note(
@@ -150,15 +148,44 @@ async fn restore(args: &Args, client: Client, bytes: Bytes, output: &mut Output)
     Ok(EXIT_SUCCESS)
 }
 
-fn warn_about_datacenter(saved: &Catalog, of_consul: Option<&str>, own: Option<&str>, output: &mut Output) {
-    let names = saved.nodes().map(|row| row.node.datacenter.as_str()).chain(of_consul);
+/// Returns the snapshot's datacenter if that is not `own`. The server reports a file that cannot be read.
+fn foreign_datacenter(bytes: &[u8], own: &str) -> Option<String> {
+    let file = snapshot_file::read(bytes).ok()?;
+    let of_consul = file.consul.as_ref().map(|report| report.datacenter.as_str());
+    let names = file.catalog.nodes().map(|row| row.node.datacenter.as_str()).chain(of_consul);
     let names: BTreeSet<&str> = names.filter(|name| !name.is_empty()).collect();
-    if let (Some(theirs), Some(own)) = (names.first(), own.filter(|own| !names.contains(own))) {
-        output.note(&format!(
-            "warning: the snapshot is from the datacenter {theirs:?}, and has replaced the data of {own:?}\n\
-             {HINT_PREFIX}if that was a mistake, restore a snapshot of {own:?}, and pass --datacenter for this one"
-        ));
+    names.first().filter(|_| !names.contains(own)).map(|name| (*name).to_owned())
+}
+
+/// Warns about a snapshot of another datacenter. Scripts restore those on purpose, so only a terminal gets a question.
+async fn confirm_datacenter(
+    client: &Client,
+    query: Query<'_>,
+    bytes: &[u8],
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    let own = match query.iter().find(|(name, _)| *name == "dc") {
+        Some((_, name)) => Some((*name).to_owned()),
+        None => client.catalog_datacenters().await.unwrap_or_default().into_iter().next(),
+    };
+    let Some(own) = own else { return Ok(()) };
+    let Some(theirs) = foreign_datacenter(bytes, &own) else { return Ok(()) };
+    output.note(&format!(
+        "warning: the snapshot is from the datacenter {theirs:?}, and will replace the data of {own:?}"
+    ));
+    match output.confirm("Continue?") {
+        Some(true) => {}
+        Some(false) => {
+            return Err(fault(
+                "the restore was cancelled, and nothing was changed",
+                format!("to restore the snapshot in its own datacenter, pass --datacenter {theirs:?}"),
+            ));
+        }
+        None => output.note(&format!(
+            "{HINT_PREFIX}if that is a mistake, restore a snapshot of {own:?}, and pass --datacenter for this one"
+        )),
     }
+    Ok(())
 }
 
 fn warn_about_tokens(before: &Summary, saved: &Summary, output: &mut Output) {

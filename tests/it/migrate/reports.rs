@@ -63,7 +63,14 @@ fn restore_warns_about_revoked_tokens_missing_acls_and_another_datacenter() {
     let report = run(&machine, &restore, 0);
     assert!(report.contains(&format!("had revoked:\n    {ID}")) && !report.contains(WEB), "{report}");
     formed(&[&open], 1);
-    assert_contains(&run(&open, &restore, 0), &["does not deny requests", r#"from the datacenter "dc1""#]);
+    run(&open, "corediscover kv put own 1", 0);
+    let declined = run(&open, &format!("echo n | script -qec '{restore}' /dev/null"), 1);
+    assert_contains(&declined, &[r#"from the datacenter "dc1""#, "Continue?", "nothing was changed"]);
+    run(&open, "corediscover kv get own", 0);
+    let report = run(&open, &format!("{restore} 2>&1"), 0);
+    let (before, after) = report.split_once("Restored snapshot").unwrap();
+    assert_contains(before, &[r#"from the datacenter "dc1""#]);
+    assert_contains(after, &["does not deny requests"]);
 }
 
 #[test]
