@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{Read as _, Seek as _, Write as _};
+use std::io::{Read, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{ChildStdout, Command, Stdio};
 use std::time::Duration;
@@ -17,13 +17,14 @@ use corediscover_host::clock;
 use corediscover_host::files::{MODE_PRIVATE, create_private_folder, read_text, write_atomic};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
+use super::leftovers::Marker;
 use super::{Captured, Sources, metadata};
 use crate::model::{DUMP_FILE, DUMP_PART};
 use crate::paths;
 
 /// A command that prints nothing for this long has hung.
 const SILENCE_MAX: Timespec = Timespec { tv_sec: 1800, tv_nsec: 0 };
-const ERROR_BYTES_MAX: u64 = 300;
+const ERROR_BYTES_MAX: usize = 300;
 
 pub(super) fn capture(set: &DeclaredSet, sources: &Sources, directory: PathBuf) -> anyhow::Result<Captured> {
     let unit = UnitName::parse(&set.unit).context("the set has no replica")?;
@@ -62,26 +63,31 @@ fn create_empty(source: &Path, target: &Path) -> std::io::Result<()> {
 
 /// Returns the length of the output.
 fn run(container: &str, command: &[String], directory: &Path) -> anyhow::Result<u64> {
-    let mut errors = tempfile::tempfile_in(directory).context("cannot create a temporary file")?;
+    let marker = Marker::new();
     let mut child = Command::new("docker")
-        .args(["exec", "--", container])
+        .args(["exec", &marker.docker_option(), "--", container])
         .args(command)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
-        .stderr(errors.try_clone()?)
+        .stderr(Stdio::piped())
         .spawn()
         .context("cannot run docker")?;
-    let saved =
-        child.stdout.take().context("the command has no output").and_then(|output| save(output, directory));
-    if saved.is_err() {
-        drop(child.kill());
-    }
+    let (output, errors) =
+        child.stdout.take().zip(child.stderr.take()).context("the command has no output")?;
+    let mut tail = Vec::new();
+    let saved = std::thread::scope(|scope| {
+        scope.spawn(|| tail = read_tail(errors));
+        save(output, directory).inspect_err(|_| drop(child.kill()))
+    });
     let status = child.wait().context("cannot wait for docker")?;
+    // The client has no exit code if something else has killed it.
+    if (saved.is_err() || status.code().is_none())
+        && let Err(error) = marker.end_processes(container)
+    {
+        tracing::warn!("the dump command may still run in {container}: {error:#}");
+    }
     let bytes = saved.context("cannot save the output of the dump command")?;
     if !status.success() {
-        errors.seek(std::io::SeekFrom::Start(errors.metadata()?.len().saturating_sub(ERROR_BYTES_MAX)))?;
-        let mut tail = Vec::new();
-        errors.read_to_end(&mut tail)?;
         let tail = String::from_utf8_lossy(&tail);
         ensure!(
             !["is not running", "No such container"]
@@ -97,6 +103,16 @@ fn run(container: &str, command: &[String], directory: &Path) -> anyhow::Result<
     }
     ensure!(bytes > 0, "the dump command printed nothing, but it must write the data to standard output");
     Ok(bytes)
+}
+
+/// Reads all messages, and keeps only their end, because a command can print any amount of them.
+fn read_tail(mut errors: impl Read) -> Vec<u8> {
+    let (mut tail, mut buffer) = (Vec::new(), [0; 4096]);
+    while let Ok(count @ 1..) = errors.read(&mut buffer) {
+        tail.extend_from_slice(&buffer[..count]);
+        tail.drain(..tail.len().saturating_sub(ERROR_BYTES_MAX));
+    }
+    tail
 }
 
 fn save(mut output: ChildStdout, directory: &Path) -> anyhow::Result<u64> {

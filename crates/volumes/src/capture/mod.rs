@@ -6,6 +6,7 @@
 mod content;
 mod dump;
 mod freezer;
+mod leftovers;
 mod metadata;
 mod mirror;
 pub(crate) mod staging;

@@ -40,6 +40,7 @@ fn faults_harm_neither_the_service_nor_its_last_backup() {
     scene.interrupt_a_restore();
     scene.overrun_the_pause();
     scene.kill_and_stop_captures();
+    scene.abort_a_dump();
     scene.restore_a_dump();
     scene.fail_to_empty_a_mount_point();
     scene.delete_the_backups();
@@ -198,10 +199,22 @@ impl Scene<'_> {
         });
     }
 
+    /// The full disk aborts a dump that would never end by itself.
+    fn abort_a_dump(&self) {
+        let Self { project, home, bank, .. } = self;
+        home.shell(&format!("mount -t tmpfs -o size=1030m none {STAGING}"));
+        project
+            .deploy(&bank::compose("{every: 24h, dump: '/bin/sleep 4321 | busybox yes', restore: 'true'}"));
+        assert_has(&project.refusal("corediscover app backup"), "cannot save the output of the dump command");
+        home.shell_until("! pgrep -fx '/bin/sleep 4321'", &|_| true);
+        project.deploy(&bank::compose("{every: 24h, dump: exit 3, restore: 'true'}"));
+        home.shell(&format!("umount --lazy {STAGING}"));
+        assert_has(&project.refusal("corediscover app backup"), "the dump command failed");
+        bank.transfer();
+    }
+
     fn restore_a_dump(&self) {
         let Self { project, bank, .. } = self;
-        project.deploy(&bank::compose("{every: 24h, dump: exit 3, restore: 'true'}"));
-        assert_has(&project.refusal("corediscover app backup"), "the dump command failed");
         project.deploy(&bank::compose("{every: 24h, dump: echo rows, restore: exit 4}"));
         project.back_up();
         assert_has(&project.refusal("corediscover app restore db --into /root/typo"), "--restore-command");
