@@ -153,7 +153,7 @@ impl Capturer {
         let parts = mirror.update(Pass::Frozen { deadline: freeze.deadline() });
         let pause = freeze.end();
         let (parts, pause) = parts.and_then(|parts| Ok((parts, pause?))).map_err(explain)?;
-        let is_disturbed = Writers::find(&sources.paths())?.has_started_since(&writers);
+        let is_disturbed = Writers::find(&sources.paths())?.has_started_since(&writers)?;
         ensure!(!is_disturbed, Disturbed);
         Ok(Captured {
             directory: mirror.directory().to_owned(),
@@ -166,7 +166,7 @@ impl Capturer {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("a container that writes to the data has started or ended during the capture")]
+#[error("a container that may write to the data has started or ended during the capture")]
 struct Disturbed;
 
 fn explain(error: anyhow::Error, limit: Duration) -> anyhow::Error {

@@ -38,6 +38,7 @@ fn faults_harm_neither_the_service_nor_its_last_backup() {
     scene.damage_the_copies();
     scene.fill_the_staging_disk();
     scene.interrupt_a_restore();
+    scene.run_a_writer_during_the_capture();
     scene.overrun_the_pause();
     scene.kill_and_stop_captures();
     scene.abort_a_dump();
@@ -161,6 +162,20 @@ impl Scene<'_> {
         );
         home.shell("rm /opt/bin/restic");
         assert_eq!((inspect(home, DATABASE, "State.Pid"), bank.transfers()), (process, acknowledged));
+    }
+
+    /// systemd-run freezes the containers, so its wrapper runs between the two listings.
+    fn run_a_writer_during_the_capture(&self) {
+        let Self { project, home, .. } = self;
+        let writer =
+            format!("docker run --rm --network=none -v shop_data:/data --entrypoint=sleep {IMAGE} 0");
+        let wrapper = format!(
+            "#!/bin/sh\ncase \"$*\" in *corediscover-freeze-*) {writer};; esac\nexec /usr/bin/systemd-run \"$@\"\n"
+        );
+        home.write("/usr/local/bin/systemd-run", wrapper.as_bytes());
+        assert_has(&project.refusal("corediscover app backup"), "has started or ended during the capture");
+        home.shell("rm /usr/local/bin/systemd-run");
+        project.back_up();
     }
 
     fn overrun_the_pause(&self) {
