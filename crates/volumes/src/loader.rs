@@ -17,6 +17,9 @@ use crate::paths;
 const ERROR_LINES_KEPT: usize = 5;
 const OTHER_COMMAND: &str =
     "each backup has the command of its time, and `app restore --restore-command COMMAND` runs another one";
+/// The variables that would change what the docker client does, or what it loads as root.
+const CLIENT_NAMES: [&str; 5] = ["BASH_ENV", "ENV", "GCONV_PATH", "HOME", "PATH"];
+const CLIENT_PREFIXES: [&str; 5] = ["BASH_FUNC_", "DOCKER_", "GLIBC_", "LD_", "XDG_"];
 
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -56,16 +59,8 @@ impl Loader {
         }
         // The command writes about as much as it reads, on the disk of the live data.
         paths::space(dump)?.check_restore(fs::metadata(dump.join(DUMP_FILE))?.len())?;
-        // An environment file cannot hold a value with several lines, and a command line must not hold secrets.
-        let variables =
-            recipe.environment.iter().filter(|variable| variable.contains('=') && !variable.contains('\n'));
-        let environment = dump.join("environment");
-        write_atomic(
-            &environment,
-            variables.map(|variable| format!("{variable}\n")).collect::<String>().as_bytes(),
-            MODE_PRIVATE,
-        )?;
-        command.arg("--env-file").arg(environment).arg(format!("--user={}", recipe.user));
+        pass_variables(&mut command, &recipe.environment, &dump.join("environment"))?;
+        command.arg(format!("--user={}", recipe.user));
         command.arg(format!("--entrypoint={program}")).args(["--", &self.image]).args(arguments);
         let output =
             command.stdin(File::open(dump.join(DUMP_FILE))?).stdout(std::process::Stdio::null()).output();
@@ -95,5 +90,40 @@ impl Loader {
             ));
         }
         Ok(())
+    }
+}
+
+/// A command line must not hold secrets, so the values are in `file`. That cannot hold a value with several lines, which
+/// Docker therefore takes from its client's environment.
+fn pass_variables(command: &mut Command, variables: &[String], file: &Path) -> anyhow::Result<()> {
+    let mut lines = Vec::new();
+    for (name, value) in variables.iter().filter_map(|variable| variable.split_once('=')) {
+        if !value.contains('\n') {
+            lines.push(format!("{name}={value}\n"));
+        } else if !CLIENT_NAMES.contains(&name)
+            && !CLIENT_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+        {
+            command.env(name, value).arg(format!("--env={name}"));
+        }
+    }
+    command.arg("--env-file").arg(file);
+    write_atomic(file, lines.concat().as_bytes(), MODE_PRIVATE)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::pass_variables;
+
+    #[test]
+    fn value_with_several_lines_is_passed_outside_the_command_line_unless_it_would_affect_docker() {
+        let (directory, mut command) = (tempfile::tempdir().unwrap(), Command::new("docker"));
+        let file = directory.path().join("environment");
+        let variables = ["PATH=/bin", "KEY=a=\nb", "LD_PRELOAD=a\nb", "UNSET"].map(str::to_owned);
+        pass_variables(&mut command, &variables, &file).unwrap();
+        assert_eq!(std::fs::read_to_string(&file).unwrap(), "PATH=/bin\n");
+        assert_eq!(Vec::from_iter(command.get_args()), ["--env=KEY", "--env-file", file.to_str().unwrap()]);
+        assert_eq!(Vec::from_iter(command.get_envs()), [("KEY".as_ref(), Some("a=\nb".as_ref()))]);
     }
 }

@@ -230,11 +230,13 @@ impl Scene<'_> {
 
     fn restore_a_dump(&self) {
         let Self { project, bank, .. } = self;
-        project.deploy(&bank::compose("{every: 24h, dump: echo rows, restore: exit 4}"));
+        project.deploy(&bank::compose(
+            "{every: 24h, dump: echo rows, restore: exit 4}\n    environment: {LINES_OF_TEXT: \"a\\nb\"}",
+        ));
         project.back_up();
         assert_has(&project.refusal("corediscover app restore db --into /root/typo"), "--restore-command");
-        project.run("corediscover app restore db --into /root/fixed --restore-command 'read -r x && echo $x >/data/x'");
-        assert_eq!(self.home.shell("cat /root/typo/@dump/output /root/fixed/shop_data/x"), "rows\nrows");
+        project.run("corediscover app restore db --into /root/fixed --restore-command 'read -r x && echo $x \"$LINES_OF_TEXT\" >/data/x'");
+        assert_eq!(self.home.shell("cat /root/typo/@dump/output /root/fixed/shop_data/x"), "rows\nrows a\nb");
         project.run("corediscover app stop db");
         assert_has(&project.refusal("corediscover app backup"), "a dump needs the running service");
         project.run("corediscover app start db");
