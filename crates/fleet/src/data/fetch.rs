@@ -1,6 +1,6 @@
 //! Reads a backup into the staging directories of its stores, or into a directory for inspection.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
@@ -50,8 +50,6 @@ pub enum FetchEvent {
     Progress(u64),
     /// The reason why a copy could not be used.
     Skipped(String),
-    /// A directory above the data was missing. On the old machine, it may have been a disk.
-    Created(String),
 }
 
 impl Machine {
@@ -66,6 +64,11 @@ impl Machine {
             }
             Ok(())
         })
+    }
+
+    /// The directories above the stores that a fetch would create. On another machine, each may have been a disk.
+    pub fn missing_parents(&self, stores: &[Store]) -> Result<BTreeSet<PathBuf>> {
+        call(self, &Request::MissingParents { stores: stores.to_vec() }, &|| false)
     }
 
     /// Puts fetched data in place as its next generation. Returns the paths at which the earlier data was set aside.
@@ -201,6 +204,15 @@ fn remove_if_there(directory: &Path) -> Result<()> {
     }
 }
 
+pub(super) fn missing_parents(stores: &[Store]) -> Result<BTreeSet<PathBuf>> {
+    let mut missing = BTreeSet::new();
+    for store in stores.iter().filter(|store| matches!(store, Store::Path(_))) {
+        missing
+            .extend(Some(Location::of(store)?.work_directory().to_owned()).filter(|parent| !parent.exists()));
+    }
+    Ok(missing)
+}
+
 /// Creates the volume, or the parents of the path.
 fn create(store: &Store) -> Result<Location> {
     if let Store::Volume { engine, name } = store {
@@ -208,9 +220,6 @@ fn create(store: &Store) -> Result<Location> {
     }
     let location = Location::of(store)?;
     let parent = location.work_directory();
-    if !parent.exists() {
-        fs::create_dir_all(parent).with_context(|| format!("cannot create {}", parent.display()))?;
-        print(&FetchEvent::Created(parent.display().to_string()))?;
-    }
+    fs::create_dir_all(parent).with_context(|| format!("cannot create {}", parent.display()))?;
     Ok(location)
 }

@@ -59,6 +59,10 @@ pub(super) enum Request {
         id: String,
         store: Store,
     },
+    /// Returns the directories above the stores that do not exist.
+    MissingParents {
+        stores: Vec<Store>,
+    },
     /// Prints a line of JSON for each event.
     Fetch(Box<Fetch>),
 }
@@ -68,7 +72,11 @@ impl Request {
     pub(super) fn is_read_only(&self) -> bool {
         matches!(
             self,
-            Self::Inspect { .. } | Self::Containers { .. } | Self::Send { .. } | Self::Digest { .. }
+            Self::Inspect { .. }
+                | Self::Containers { .. }
+                | Self::Send { .. }
+                | Self::Digest { .. }
+                | Self::MissingParents { .. }
         )
     }
 }

@@ -18,7 +18,7 @@ use super::location::{Location, describe};
 use super::request::Request;
 use super::staging::{self, Staging};
 use super::upload;
-use super::{activation, archive, engine, facts, tree, users};
+use super::{activation, archive, engine, facts, fetch, tree, users};
 
 const REQUEST_BYTES_MAX: u64 = 4 << 20;
 const LOCK_FILE: &str = "/run/corediscover-move.lock";
@@ -108,6 +108,7 @@ fn execute(request: Request, mut input: File) -> Result<Option<Value>> {
         }
         Request::BeginUpload { id, store, is_directory } => upload::begin(&store, &id, is_directory)?,
         Request::FinishUpload { id, store } => upload::finish(&store, &id)?,
+        Request::MissingParents { stores } => response = json!(fetch::missing_parents(&stores)?),
         Request::Fetch(fetch) => return fetch.execute().map(|()| None),
         Request::Discard { stores } => {
             // One store's error must not leave the copies of the others on the disk.

@@ -45,6 +45,7 @@ fn faults_harm_neither_the_service_nor_its_last_backup() {
     scene.restore_a_dump();
     scene.fail_to_empty_a_mount_point();
     scene.delete_the_backups();
+    scene.warn_about_a_missing_disk();
 }
 
 /// Runs a branch of `case`, which matches the arguments, before each run of restic. Removing `/opt/bin/restic` ends that.
@@ -282,6 +283,23 @@ services:
         home.shell_until("corediscover status", &|status| status.contains("is not the data with which"));
         project.run("corediscover app -p files restore -y store");
         assert_eq!(home.shell("cat /mnt/files/a /mnt/files/z"), "1\n2");
+    }
+
+    fn warn_about_a_missing_disk(&self) {
+        let project = &self.project;
+        project.write(&format!(
+            "name: disks
+services:
+  store: {{image: '{IMAGE}', init: true, command: [sleep, 1d], volumes: ['/srv/disk/files:/data'], x-backup: {BY_REQUEST}}}
+"
+        ));
+        project.run("corediscover deploy && corediscover app backup");
+        let lacks_it = |machine: &Machine| !machine.try_run(&["test", "-e", "/srv/disk"]).status.success();
+        let target = self.others.iter().find(|machine| lacks_it(machine)).unwrap();
+        let error = project.refusal(&format!("corediscover app restore store {}", target.name));
+        assert_has(&error, &format!("/srv/disk does not exist on {}", target.name));
+        assert_has(&error, "pass --yes");
+        assert!(lacks_it(target));
     }
 
     fn delete_the_backups(&self) {

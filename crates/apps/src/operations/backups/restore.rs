@@ -124,11 +124,6 @@ impl Restorer<'_> {
             FetchEvent::Skipped(reason) => {
                 warnings.push(format!("another copy was used instead of the one on {reason}"));
             }
-            FetchEvent::Created(path) => {
-                warnings.push(format!(
-                    "{path} did not exist on the new machine, and was created as an ordinary directory"
-                ));
-            }
         });
         drop(bar);
         warnings.dedup();
@@ -264,6 +259,14 @@ impl Restorer<'_> {
         plan.notes.iter().for_each(|note| reporter.console.note(note));
         for Item { set, backup, .. } in &plan.items {
             reporter.console.note(&format!("restoring {} on {}", describe(set, backup, &report), plan.to));
+        }
+        for parent in self.machine(&snapshot.overview, &plan.to)?.missing_parents(&plan.stores())? {
+            reporter.console.note(&format!(
+                "warning: {} does not exist on {}, so the restore creates it as an ordinary directory. If the data belongs on \
+                 a separate disk, mount that disk first, because mounting it later would hide the data",
+                parent.display(),
+                plan.to
+            ));
         }
         let question = "The service loses all writes after that time. Its present data is set aside, not deleted. Continue?";
         match if self.request.is_confirmed { Some(true) } else { reporter.console.confirm(question) } {
