@@ -2,18 +2,24 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Output, Stdio};
+use std::time::Duration;
 
 use anyhow::Context as _;
 use corediscover_catalog::volume_backups::{RECIPE_FILE, Recipe, part_name};
 use corediscover_host::files::{MODE_PRIVATE, read_text, write_atomic};
 use corediscover_host::hint::fault;
+use corediscover_host::{program, runtime};
 use serde::{Deserialize, Serialize};
 
+use crate::fetch::Observer;
 use crate::model::DUMP_FILE;
 use crate::paths;
 
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const REMOVAL_TIMEOUT: Duration = Duration::from_mins(1);
 const ERROR_LINES_KEPT: usize = 5;
 const OTHER_COMMAND: &str =
     "each backup has the command of its time, and `app restore --restore-command COMMAND` runs another one";
@@ -32,8 +38,13 @@ pub struct Loader {
 
 impl Loader {
     /// Runs the restore command of a fetched dump in a new container without a network. `destinations` has the empty volumes
-    /// that the command fills, by the name of each part.
-    pub fn load(&self, dump: &Path, destinations: &BTreeMap<String, PathBuf>) -> anyhow::Result<()> {
+    /// that the command fills, by the name of each part. An error of `observer` removes the container.
+    pub fn load(
+        &self,
+        dump: &Path,
+        destinations: &BTreeMap<String, PathBuf>,
+        observer: &mut dyn Observer,
+    ) -> anyhow::Result<()> {
         let mut recipe: Recipe = serde_json::from_str(&read_text(&dump.join(RECIPE_FILE))?)
             .ok()
             .context("cannot parse the backup's commands")?;
@@ -42,9 +53,11 @@ impl Loader {
         }
         let (program, arguments) =
             recipe.restore.split_first().context("the backup has no restore command")?;
+        let container = format!("corediscover-restore-{:08x}", rand::random::<u32>());
         let mut command = Command::new("docker");
         command.args([
             "run",
+            &format!("--name={container}"),
             "--rm",
             "--interactive",
             "--network=none",
@@ -62,9 +75,8 @@ impl Loader {
         pass_variables(&mut command, &recipe.environment, &dump.join("environment"))?;
         command.arg(format!("--user={}", recipe.user));
         command.arg(format!("--entrypoint={program}")).args(["--", &self.image]).args(arguments);
-        let output =
-            command.stdin(File::open(dump.join(DUMP_FILE))?).stdout(std::process::Stdio::null()).output();
-        let output = output.context("cannot run docker")?;
+        command.stdin(File::open(dump.join(DUMP_FILE))?);
+        let output = run(command, observer).inspect_err(|_| remove_container(&container))?;
         if !output.status.success() {
             let errors = String::from_utf8_lossy(&output.stderr);
             // The cause comes first if the program prints its usage, and otherwise last.
@@ -91,6 +103,31 @@ impl Loader {
         }
         Ok(())
     }
+}
+
+/// Reports progress while the command runs, because only that shows whether the operator is still waiting.
+fn run(mut command: Command, observer: &mut dyn Observer) -> anyhow::Result<Output> {
+    let mut child =
+        command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().context("cannot run docker")?;
+    let (mut errors, mut stderr) = (child.stderr.take().context("docker has no output")?, Vec::new());
+    let status = std::thread::scope(|scope| {
+        scope.spawn(|| errors.read_to_end(&mut stderr));
+        let mut watch = || loop {
+            if let Some(status) = child.try_wait().context("cannot wait for docker")? {
+                return anyhow::Ok(status);
+            }
+            observer.progress(0)?;
+            std::thread::sleep(POLL_INTERVAL);
+        };
+        watch().inspect_err(|_| drop(child.kill().and_then(|()| child.wait())))
+    })?;
+    Ok(Output { status, stdout: Vec::new(), stderr })
+}
+
+/// A container outlives its client. The removal fails if it has not been created yet, and then it never starts.
+fn remove_container(name: &str) {
+    let arguments = ["rm", "--force", "--volumes", name];
+    drop(runtime::block_on_this_thread(program::run("docker", &arguments, REMOVAL_TIMEOUT)));
 }
 
 /// A command line must not hold secrets, so the values are in `file`. That cannot hold a value with several lines, which

@@ -53,14 +53,15 @@ pub enum FetchEvent {
 }
 
 impl Machine {
-    /// Fetches a backup on this machine. The machine gives up, and removes what it has written, when the connection ends.
-    pub fn fetch(&self, fetch: Fetch, observe: &mut dyn FnMut(FetchEvent)) -> Result<()> {
+    /// Fetches a backup on this machine. The machine gives up, and removes what it has written, when the connection ends
+    /// or `observe` fails.
+    pub fn fetch(&self, fetch: Fetch, observe: &mut dyn FnMut(FetchEvent) -> Result<()>) -> Result<()> {
         let mut pending = Vec::new();
         stream(self, &Request::Fetch(Box::new(fetch)), None, &|| false, &mut |bytes| {
             pending.extend_from_slice(bytes);
             while let Some(end) = pending.iter().position(|byte| *byte == b'\n') {
                 let line: Vec<u8> = pending.drain(..=end).collect();
-                observe(serde_json::from_slice(&line).context("the machine sent an invalid event")?);
+                observe(serde_json::from_slice(&line).context("the machine sent an invalid event")?)?;
             }
             Ok(())
         })
@@ -146,10 +147,11 @@ impl Fetch {
         if let Some(first) = copies.first().filter(|_| self.source.backup.parts.contains_key(DUMP_PART)) {
             let dump = first.shared_path(DUMP_PART);
             self.fetch(DUMP_PART, &dump, printer)?;
-            self.loader
-                .as_ref()
-                .context("a dump cannot be restored without an image")?
-                .load(&dump, &destinations)?;
+            self.loader.as_ref().context("a dump cannot be restored without an image")?.load(
+                &dump,
+                &destinations,
+                printer,
+            )?;
             fs::remove_dir_all(&dump).context("cannot remove the dump")?;
         }
         copies.iter().try_for_each(|copy| copy.sync(&copy.data()).and_then(|()| copy.mark_verified()))
@@ -182,18 +184,19 @@ impl Fetch {
             fs::rename(directory.join(DATA), path).with_context(|| format!("cannot create {shown}"))
         };
         fill().and(remove_if_there(&unfinished))?;
-        self.load_in_directory(path).with_context(|| format!("the dump is in {shown}, but cannot be loaded"))
+        self.load_in_directory(path, printer)
+            .with_context(|| format!("the dump is in {shown}, but cannot be loaded"))
     }
 
     /// A check must also show a mistake in the restore command. Only root can enter the directory.
-    fn load_in_directory(&self, path: &Path) -> Result<()> {
+    fn load_in_directory(&self, path: &Path, printer: &mut Printer) -> Result<()> {
         let parts = &self.source.backup.parts;
         let Some(loader) = self.loader.as_ref().filter(|_| parts.contains_key(DUMP_PART)) else {
             return Ok(());
         };
         let volumes =
             parts.keys().filter(|part| *part != DUMP_PART).map(|part| (part.clone(), path.join(part)));
-        loader.load(&path.join(DUMP_PART), &volumes.collect())
+        loader.load(&path.join(DUMP_PART), &volumes.collect(), printer)
     }
 }
 

@@ -238,6 +238,7 @@ impl Scene<'_> {
         assert_has(&project.refusal("corediscover app restore db --into /root/typo"), "--restore-command");
         project.run("corediscover app restore db --into /root/fixed --restore-command 'read -r x && echo $x \"$LINES_OF_TEXT\" >/data/x'");
         assert_eq!(self.home.shell("cat /root/typo/@dump/output /root/fixed/shop_data/x"), "rows\nrows a\nb");
+        self.interrupt_the_restore_command();
         project.run("corediscover app stop db");
         assert_has(&project.refusal("corediscover app backup"), "a dump needs the running service");
         project.run("corediscover app start db");
@@ -252,6 +253,20 @@ impl Scene<'_> {
         project.run(&format!("corediscover app restore -y db {}", self.others[0].name));
         self.others[0].run(&["docker", "exec", DATABASE, "pg_isready"]);
         bank.audit(acknowledged);
+    }
+
+    fn interrupt_the_restore_command(&self) {
+        let Self { project, home, .. } = self;
+        let containers = "docker ps -qf name=corediscover-restore-";
+        let output = project.run(&format!(
+            r#"bash -c "exec corediscover app restore -y db --restore-command 'sleep 1d'" 2>&1 &
+            until [ -n "$(fleetctl ssh {} {containers})" ]; do kill -0 $!; sleep 0.2; done; kill -TERM $!; ! wait $!"#,
+            home.name
+        ));
+        assert_has(&output, "nothing was changed");
+        assert_has(&output, "the command was interrupted while it was fetching the backup");
+        home.shell_until(containers, &str::is_empty);
+        home.shell_until(&format!("! ls -d {DATA}/../.corediscover-move-*"), &|_| true);
     }
 
     /// An immutable file stops the restore after it has set some of the files aside.

@@ -28,6 +28,7 @@ use crate::model::pinning::Member;
 use crate::model::snapshot::Snapshot;
 use crate::operations::connection::not_connected;
 use crate::operations::driver::Driver;
+use crate::operations::process::DeferredSignal;
 use crate::operations::relocation::{check_target, moving_order};
 use crate::operations::remote::Remote;
 use crate::operations::ssh::connect;
@@ -88,7 +89,34 @@ fn describe(set: &SetName, backup: &Backup, report: &Report) -> String {
     format!("{set}: backup {id} of {} UTC ({age}; revision {revision}, {size})", shown_time(*time))
 }
 
+fn check_interruption(signal: &dyn DeferredSignal) -> anyhow::Result<()> {
+    if signal.is_pending() {
+        return Err(fault(
+            "the command was interrupted while it was fetching the backup",
+            "the machine stops the fetch by itself, and a repeated command begins it again",
+        ));
+    }
+    Ok(())
+}
+
 impl Restorer<'_> {
+    /// Defers SIGINT and SIGTERM until `work` has ended, and its error has been printed.
+    fn with_deferred_signals(
+        &self,
+        reporter: &mut Reporter<'_>,
+        work: impl FnOnce(&dyn DeferredSignal, &mut Reporter<'_>) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let signal = self.remote.process.defer_signals()?;
+        let result = work(&*signal, reporter);
+        if let Err(error) = &result
+            && signal.is_pending()
+        {
+            reporter.console.note(&hint::report(error));
+        }
+        signal.deliver()?;
+        result
+    }
+
     fn machine(&self, overview: &Overview, node: &str) -> anyhow::Result<&Machine> {
         self.session.machine(overview, node).ok_or_else(|| not_connected(node))
     }
@@ -110,27 +138,32 @@ impl Restorer<'_> {
         (set, backup): (&SetName, &Backup),
         destination: Destination,
         loader: Option<Loader>,
+        signal: &dyn DeferredSignal,
         console: &mut dyn Console,
     ) -> anyhow::Result<()> {
         let source =
             Source { access: self.remote.backup_access(set)?, set: set.clone(), backup: backup.clone() };
         let (bar, mut shown, mut warnings) =
             (console.progress_bar(set.label(), backup.bytes()), 0, Vec::new());
-        let result = machine.fetch(Fetch { source, destination, loader }, &mut |event| match event {
-            FetchEvent::Progress(total) => {
-                bar(total.saturating_sub(shown));
-                shown = shown.max(total);
+        let result = machine.fetch(Fetch { source, destination, loader }, &mut |event| {
+            match event {
+                FetchEvent::Progress(total) => {
+                    bar(total.saturating_sub(shown));
+                    shown = shown.max(total);
+                }
+                FetchEvent::Skipped(reason) => {
+                    warnings.push(format!("another copy was used instead of the one on {reason}"));
+                }
             }
-            FetchEvent::Skipped(reason) => {
-                warnings.push(format!("another copy was used instead of the one on {reason}"));
-            }
+            check_interruption(signal)
         });
         drop(bar);
         warnings.dedup();
         for warning in warnings {
             console.note(&format!("warning: {warning}"));
         }
-        result
+        // The error of an interruption would otherwise read like a lost connection.
+        check_interruption(signal).and(result)
     }
 
     /// Returns `None` if the service has been removed.
@@ -163,13 +196,11 @@ impl Restorer<'_> {
         self.check_restore_command(backup)?;
         reporter.console.note(&format!("fetching {}", describe(name, backup, &report)));
         let line = format!("The backup {} is in {} on {node}.", backup.id, directory.display());
-        self.fetch(
-            self.machine(&overview, &node)?,
-            (name, backup),
-            Destination::Directory(directory),
-            self.loader()?,
-            reporter.console,
-        )?;
+        let (machine, loader) = (self.machine(&overview, &node)?, self.loader()?);
+        self.with_deferred_signals(reporter, |signal, reporter| {
+            let destination = Destination::Directory(directory);
+            self.fetch(machine, (name, backup), destination, loader, signal, reporter.console)
+        })?;
         reporter.line(&line);
         Ok(())
     }
@@ -179,34 +210,24 @@ impl Restorer<'_> {
         let (plan, snapshot) = self.prepare(occasion, reporter).context(UNCHANGED)?;
         let (machine, id) =
             (self.machine(&snapshot.overview, &plan.to)?, format!("{:016x}", rand::random::<u64>()));
-        let fetched = plan.items.iter().try_for_each(|Item { set, backup, stores, image }| {
-            let destination = Destination::Staging { id: id.clone(), stores: stores.clone() };
-            // The other sets belong to services that only stay together with the named one.
-            let script = self.request.restore_command.clone().filter(|_| *set == plan.items[0].set);
-            self.fetch(
-                machine,
-                (set, backup),
-                destination,
-                Some(Loader { image: image.clone(), script }),
-                reporter.console,
-            )
-        });
-        let stored =
-            fetched.and_then(|()| StoredRecord::read_idle(remote, self.application, reporter.console));
-        let mut stored = stored.inspect_err(|_| drop(machine.discard(&plan.stores()))).context(UNCHANGED)?;
-        let signal = remote.process.defer_signals()?;
-        let result = stored.locked(remote, |stored| {
-            let driver = Driver { remote, stored, interruption: &*signal, reporter };
-            Switch { restorer: self, plan: &plan, planned: &snapshot, machine, id: &id, occasion, driver }
-                .run()
-        });
-        if let Err(error) = &result
-            && signal.is_pending()
-        {
-            reporter.console.note(&hint::report(error));
-        }
-        signal.deliver()?;
-        result?;
+        self.with_deferred_signals(reporter, |signal, reporter| {
+            let fetched = plan.items.iter().try_for_each(|Item { set, backup, stores, image }| {
+                let destination = Destination::Staging { id: id.clone(), stores: stores.clone() };
+                // The other sets belong to services that only stay together with the named one.
+                let script = self.request.restore_command.clone().filter(|_| *set == plan.items[0].set);
+                let loader = Loader { image: image.clone(), script };
+                self.fetch(machine, (set, backup), destination, Some(loader), signal, reporter.console)
+            });
+            let stored =
+                fetched.and_then(|()| StoredRecord::read_idle(remote, self.application, reporter.console));
+            let mut stored =
+                stored.inspect_err(|_| drop(machine.discard(&plan.stores()))).context(UNCHANGED)?;
+            stored.locked(remote, |stored| {
+                let driver = Driver { remote, stored, interruption: signal, reporter };
+                Switch { restorer: self, plan: &plan, planned: &snapshot, machine, id: &id, occasion, driver }
+                    .run()
+            })
+        })?;
         let names: Vec<&str> = plan.items.iter().map(|item| item.set.as_str()).collect();
         reporter.line(&format!("Restored {} on {}.", names.join(", "), plan.to));
         Ok(())
