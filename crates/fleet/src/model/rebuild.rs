@@ -9,7 +9,9 @@ use corediscover_catalog::acme::Acme;
 use corediscover_catalog::backups::Backups;
 use corediscover_catalog::network::{self, ContainerNetwork};
 use corediscover_catalog::schedule::application::accept_data_command;
-use corediscover_catalog::schedule::application::{JOB_PREFIX, RUN_PREFIX, UnitName};
+use corediscover_catalog::schedule::application::{
+    ANCHOR_PREFIX, Declaration, JOB_PREFIX, RUN_PREFIX, UnitName,
+};
 use corediscover_catalog::schedule::change::Change;
 use corediscover_catalog::schedule::images::named_references;
 use corediscover_catalog::schedule::overview::Overview;
@@ -22,6 +24,7 @@ use corediscover_catalog::state::{
     Catalog, CatalogError, Command, Deregistration, NodeRow, SERF_HEALTH, Table as _, TableCommand,
 };
 use corediscover_catalog::volume_backups::DeclaredSet;
+use corediscover_scheduler::model::unit_data::Store;
 use corediscover_scheduler::model::volumes::has_undecided_data;
 
 /// The settings of `fleet up` that a snapshot reveals.
@@ -210,6 +213,31 @@ pub(crate) fn missing_supplies(saved: &Schedule, overview: &Overview) -> Vec<Str
     steps
 }
 
+/// The steps for the lost data for which no unit waits, such as the volume of a job. Only its anchor records it.
+pub(crate) fn unclaimed_data(saved: &Schedule, overview: &Overview) -> Vec<String> {
+    let stores = |name: &String| -> Vec<Store> {
+        let unit = saved.units.get(name);
+        let declared = unit.and_then(|unit| Declaration::read(name, &unit.signed.text)).unwrap_or_default();
+        let sources = declared.all(Declaration::WRITES).chain(declared.all(Declaration::READS));
+        sources.filter_map(Store::of_source).collect()
+    };
+    let lost = || overview.pins.iter().filter(|(_, pin)| pin.problem.is_some());
+    let waits =
+        |name: &&String| overview.units.get(*name).is_some_and(|unit| unit.desired != Phase::Inactive);
+    let awaited: BTreeSet<Store> = lost().map(|(name, _)| name).filter(waits).flat_map(stores).collect();
+    let steps = lost().filter_map(|(name, pin)| {
+        let (application, _) = name.strip_prefix(ANCHOR_PREFIX)?.split_once('@')?;
+        let store = stores(name).into_iter().find(|store| !awaited.contains(store))?;
+        Some(format!(
+            "The application {application} had data in {store} on {}, which only a job or a removed service uses. If you need \
+             that data, restore it on one machine. In either case, then run `corediscover fleet unpin {}`",
+            pin.node,
+            quote(name)
+        ))
+    });
+    steps.collect()
+}
+
 #[cfg(test)]
 mod tests {
     use corediscover_catalog::schedule::change::Submission;
@@ -220,15 +248,51 @@ mod tests {
 
     const BACKED_UP: &str = "app.shop.db@1.service";
 
+    /// A snapshot with the machine `old`, to which the units in `pinned` are pinned.
+    fn snapshot(units: &[(&str, &str)], pinned: &[&str]) -> Catalog {
+        let put = |(name, options): &(&str, &str)| {
+            let text = format!("[Service]\nExecStart=/bin/true\n{options}\n");
+            let unit = SignedUnit { name: (*name).to_owned(), text, version: 1, ..SignedUnit::default() };
+            let desired = if name.starts_with(ANCHOR_PREFIX) { Phase::Inactive } else { Phase::Launched };
+            Change::Put(Submission { unit: unit.into(), desired, ..Submission::default() }.into())
+        };
+        let mut saved = Catalog::default();
+        saved.apply(1, &Command::Protocol { number: 12 }).result.unwrap();
+        let attend = ScheduleCommand::Attend { node: "old".to_owned(), report: Report::default().into() };
+        let pin = |name: &&str| Change::Unpin { name: (*name).to_owned(), to: Some("old".to_owned()) };
+        let pins = [Change::EnablePins].into_iter().chain(pinned.iter().map(pin)).collect();
+        let commands =
+            [attend, ScheduleCommand::Change(units.iter().map(put).collect()), ScheduleCommand::Change(pins)];
+        for (index, command) in (2..).zip(commands) {
+            saved.apply(index, &Command::Table(TableCommand::Schedule(command))).result.unwrap();
+        }
+        saved
+    }
+
+    #[test]
+    fn volume_that_only_a_job_uses_gets_a_step_of_its_own() {
+        let [data, reports] = ["shop_data", "shop_reports"]
+            .map(|volume| format!("[X-Fleet]\nPinned=true\n[X-Application]\nWrites={volume}"));
+        let [first, second] = [1, 2].map(|number| format!("{ANCHOR_PREFIX}shop@{number}.service"));
+        let units: [(&str, &str); 4] = [
+            (BACKED_UP, &data),
+            (&first, &data),
+            ("app.shop.report@job-1.service", &reports),
+            (&second, &reports),
+        ];
+        let rebuilt = without_machines(&snapshot(&units, &units.map(|(name, _)| name))).unwrap();
+        let table = rebuilt.table::<Schedule>();
+        let steps = unclaimed_data(table, &table.overview());
+        assert_eq!(steps.len(), 1, "{steps:?}");
+        assert!(
+            steps[0].starts_with("The application shop had data in docker volume shop_reports on old"),
+            "{steps:?}"
+        );
+        assert!(steps[0].ends_with(&format!("`corediscover fleet unpin {second}`")), "{steps:?}");
+    }
+
     #[test]
     fn units_with_data_wait_even_for_a_machine_of_the_same_name_and_unfinished_jobs_are_dropped() {
-        let put = |(name, options): (&str, &str)| {
-            let text = format!("[Service]\nExecStart=/bin/true\n{options}\n");
-            let unit = SignedUnit { name: name.to_owned(), text, version: 1, ..SignedUnit::default() };
-            Change::Put(
-                Submission { unit: unit.into(), desired: Phase::Launched, ..Submission::default() }.into(),
-            )
-        };
         let units = [
             ("web.service", ""),
             ("db.service", "StateDirectory=db\n[X-Fleet]\nMachineMetadata=hostname=old"),
@@ -236,18 +300,7 @@ mod tests {
             ("app.shop.migrate@job-1.service", ""),
             (BACKED_UP, "[X-Fleet]\nPinned=true\n[X-Application]\nBackup=shop_data\nBackupInterval=900"),
         ];
-        let mut saved = Catalog::default();
-        saved.apply(1, &Command::Protocol { number: 12 }).result.unwrap();
-        let attend = ScheduleCommand::Attend { node: "old".to_owned(), report: Report::default().into() };
-        let pin = vec![
-            Change::EnablePins,
-            Change::Unpin { name: BACKED_UP.to_owned(), to: Some("old".to_owned()) },
-        ];
-        let commands = [attend, ScheduleCommand::Change(units.map(put).into()), ScheduleCommand::Change(pin)];
-        for (index, command) in (2..).zip(commands) {
-            saved.apply(index, &Command::Table(TableCommand::Schedule(command))).result.unwrap();
-        }
-        let rebuilt = without_machines(&saved).unwrap();
+        let rebuilt = without_machines(&snapshot(&units, &[BACKED_UP])).unwrap();
         let table = rebuilt.table::<Schedule>();
         assert!(table.machines.is_empty());
         assert_eq!(

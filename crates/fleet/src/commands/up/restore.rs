@@ -36,7 +36,7 @@ use crate::commands::formed::retry_until;
 use crate::commands::machines::MachineOptions;
 use crate::model::formation::Facts;
 use crate::model::rebuild::{
-    Features, hold_units, missing_supplies, own_data, token_count, without_machines,
+    Features, hold_units, missing_supplies, own_data, token_count, unclaimed_data, without_machines,
 };
 
 const ADVICE: &str = "fix that, and repeat the command: it resumes where it stopped";
@@ -195,6 +195,7 @@ impl Restore {
                 ));
                 fleet.failed.push(unready);
             }
+            steps.extend(unclaimed_data(saved, &overview));
         }
         if self.catalog.table::<Acme>().settings.is_on() {
             steps.insert(
