@@ -12,6 +12,7 @@
 //! | `restic` | runs the program on a repository |
 //! | `holder` | serves this machine's repositories to the others |
 //! | `upkeep` | prunes, checks, scans and deletes repositories |
+//! | [`inherited`] | shows a rebuild whether a machine has scanned the repositories of the earlier cluster |
 //! | `backup`, `service` | one attempt, and the threads that decide when to make one |
 //! | [`fetch`], [`loader`] | read a backup into a directory, and load a dump into a volume |
 //!
@@ -38,6 +39,7 @@ mod capture;
 pub mod fetch;
 mod holder;
 mod identity;
+pub mod inherited;
 pub mod loader;
 pub mod model;
 mod paths;

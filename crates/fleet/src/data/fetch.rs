@@ -11,6 +11,7 @@ use corediscover_catalog::volume_backups::{Repository, part_name};
 use corediscover_host::hint::fault;
 use corediscover_scheduler::model::unit_data::Store;
 use corediscover_volumes::fetch::{Observer, Source};
+use corediscover_volumes::inherited::Inheritance;
 use corediscover_volumes::loader::Loader;
 use corediscover_volumes::model::DUMP_PART;
 use serde::{Deserialize, Serialize};
@@ -72,6 +73,11 @@ impl Machine {
     /// The directories above the stores that a fetch would create. On another machine, each may have been a disk.
     pub fn missing_parents(&self, stores: &[Store]) -> Result<BTreeSet<PathBuf>> {
         call(self, &Request::MissingParents { stores: stores.to_vec() }, &|| false)
+    }
+
+    /// Whether this machine has reported all backups that it holds for the cluster's predecessors.
+    pub fn has_scanned(&self, inheritance: &Inheritance) -> Result<bool> {
+        call(self, &Request::IsScanned(inheritance.clone()), &|| false)
     }
 
     /// Puts fetched data in place as its next generation. Returns the paths at which the earlier data was set aside.

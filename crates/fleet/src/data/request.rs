@@ -1,6 +1,7 @@
 //! The requests that the workstation sends to a machine, each as one line of JSON.
 
 use corediscover_scheduler::model::unit_data::Store;
+use corediscover_volumes::inherited::Inheritance;
 use serde::{Deserialize, Serialize};
 
 use super::facts::Facts;
@@ -63,6 +64,8 @@ pub(super) enum Request {
     MissingParents {
         stores: Vec<Store>,
     },
+    /// Returns whether the machine has reported the backups that it holds for an earlier cluster.
+    IsScanned(Inheritance),
     /// Prints a line of JSON for each event.
     Fetch(Box<Fetch>),
 }
@@ -77,6 +80,7 @@ impl Request {
                 | Self::Send { .. }
                 | Self::Digest { .. }
                 | Self::MissingParents { .. }
+                | Self::IsScanned(_)
         )
     }
 }

@@ -109,6 +109,7 @@ fn execute(request: Request, mut input: File) -> Result<Option<Value>> {
         Request::BeginUpload { id, store, is_directory } => upload::begin(&store, &id, is_directory)?,
         Request::FinishUpload { id, store } => upload::finish(&store, &id)?,
         Request::MissingParents { stores } => response = json!(fetch::missing_parents(&stores)?),
+        Request::IsScanned(inheritance) => response = json!(inheritance.is_scanned()?),
         Request::Fetch(fetch) => return fetch.execute().map(|()| None),
         Request::Discard { stores } => {
             // One store's error must not leave the copies of the others on the disk.

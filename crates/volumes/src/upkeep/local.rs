@@ -13,6 +13,7 @@ use corediscover_host::web;
 
 use super::{CHECK_INTERVAL, Subject, age, is_due, touch};
 use crate::agent::Agent;
+use crate::inherited::scan_marker;
 use crate::model::rest::is_digest;
 use crate::model::snapshots::Stored;
 use crate::paths;
@@ -70,7 +71,7 @@ impl Local<'_> {
         if subject.set.is_deleted {
             return self.delete();
         }
-        let scanned = path.join(format!("scanned-by-{}", self.access.lineage));
+        let scanned = scan_marker(path, &self.access.lineage);
         let is_inherited = subject.repository.lineage != self.access.lineage && path.exists();
         if subject.set.unscanned.contains(&subject.repository) || (is_inherited && !scanned.exists()) {
             subject.import(&if path.exists() { self.restic()?.snapshots()? } else { Vec::new() })?;

@@ -110,6 +110,7 @@ fn database_returns_from_the_bucket_after_the_loss_of_all_machines() {
         storage.url
     ));
     assert_has(&output, &format!("restoring shop/db: backup {}", backup["id"].as_str().unwrap()));
+    assert!(!output.contains("has not reported the backups"), "{output}");
     Bank(&blank[0]).audit(acknowledged);
 
     after.write(&super::bank::compose(BY_REQUEST));

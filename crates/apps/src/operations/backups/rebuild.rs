@@ -5,8 +5,10 @@ use std::time::Duration;
 use corediscover_catalog::schedule::application::UnitName;
 use corediscover_catalog::volume_backups::{DeclaredSet, Report};
 use corediscover_fleet::commands::machines::MachineOptions;
+use corediscover_fleet::commands::session::Session;
 use corediscover_host::console::Console;
 use corediscover_host::hint::{self, fault};
+use corediscover_volumes::inherited::Inheritance;
 
 use super::restore::{Occasion, RestoreRequest, Restorer};
 use crate::model::enumerate;
@@ -29,6 +31,12 @@ pub fn restore_lost(
     let remote = &Remote::new(&session)?;
     console.note("searching for the newest backups of the volumes");
     let (report, mut failed) = (wait_for_scan(remote, timeout)?, Vec::new());
+    for node in wait_for_other_holders(&session, remote, &report, timeout)? {
+        console.note(&format!(
+            "warning: {node} has not reported the backups on its disk, which may be newer than those that are restored now; \
+             `corediscover app backups` shows them or the cause"
+        ));
+    }
     for DeclaredSet { name, unit, .. } in report.sets.values().filter_map(|set| set.declared.as_ref()) {
         // The restore of an earlier set may have brought this one along.
         let is_lost = remote.cluster.overview()?.pins.get(unit).is_some_and(|pin| pin.problem.is_some());
@@ -76,8 +84,7 @@ fn wait_for_scan(remote: &Remote<'_>, timeout: Duration) -> anyhow::Result<Repor
         {
             return Ok(report);
         }
-        let sets = u32::try_from(report.sets.len()).unwrap_or(u32::MAX);
-        if remote.process.since(begin) >= timeout + SCAN_TIME_PER_SET * sets {
+        if remote.process.since(begin) >= scan_timeout(&report, timeout) {
             let problems =
                 report.sets.values().filter_map(|set| set.stored.as_ref()).flat_map(|set| &set.problems);
             let cause = problems
@@ -91,4 +98,36 @@ fn wait_for_scan(remote: &Remote<'_>, timeout: Duration) -> anyhow::Result<Repor
         }
         remote.process.sleep(POLL_INTERVAL);
     }
+}
+
+/// A machine may have become a holder after the snapshot, so the table does not expect its scan. Returns the machines that have
+/// not finished in time. They do not prevent the restore, because their repositories may be old and damaged.
+fn wait_for_other_holders(
+    session: &Session<'_>,
+    remote: &Remote<'_>,
+    report: &Report,
+    timeout: Duration,
+) -> anyhow::Result<Vec<String>> {
+    let stored = report.sets.iter().filter(|(_, set)| set.stored.is_some());
+    let sets: Vec<_> = stored.map(|(name, _)| name.clone()).collect();
+    let Some(first) = sets.first() else { return Ok(Vec::new()) };
+    let access = remote.backup_access(first)?;
+    let inheritance = Inheritance { lineage: access.lineage, predecessors: access.predecessors, sets };
+    let (overview, begin) = (remote.cluster.overview()?, remote.process.now());
+    let mut pending: Vec<String> = remote.nodes(&overview).into_keys().collect();
+    loop {
+        pending.retain(|node| {
+            session
+                .machine(&overview, node)
+                .is_some_and(|machine| !machine.has_scanned(&inheritance).unwrap_or(false))
+        });
+        if pending.is_empty() || remote.process.since(begin) >= scan_timeout(report, timeout) {
+            return Ok(pending);
+        }
+        remote.process.sleep(POLL_INTERVAL);
+    }
+}
+
+fn scan_timeout(report: &Report, timeout: Duration) -> Duration {
+    timeout + SCAN_TIME_PER_SET * u32::try_from(report.sets.len()).unwrap_or(u32::MAX)
 }
