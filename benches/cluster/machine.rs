@@ -26,6 +26,12 @@ const OPTIONS: &[&str] = &[
     "--tmpfs=/run",
     "--tmpfs=/run/lock",
     "--device=/dev/net/tun",
+    // With a FUSE storage driver, programs and the journal would cost much CPU time. See tests/cluster/node/init.
+    "--volume=/opt",
+    "--volume=/tools",
+    "--volume=/var/log",
+    "--volume=corediscover-node-usr:/.usr/shared:ro",
+    "--volume=/.usr/own",
 ];
 /// The format with which `docker inspect` prints the address of a container that is in one network.
 pub(crate) const ADDRESS: &str = "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}";
@@ -72,7 +78,7 @@ impl Machine {
         let cleanup = Cleanup(&["rm", "--force", "--volumes"], container.clone());
         let create = ["create", "--name", &container, "--hostname", name, "--network", network];
         docker(&[&create, OPTIONS, &[IMAGE]].concat())?;
-        for (from, to) in [(corediscover()?.as_path(), "/usr/local/bin/corediscover"), (tools, "/tools")] {
+        for (from, to) in [(corediscover()?, "/opt/corediscover"), (tools.join("."), "/tools")] {
             docker(&["cp", "--follow-link", &from.to_string_lossy(), &format!("{container}:{to}")])?;
         }
         docker(&["start", &container])?;
@@ -80,6 +86,7 @@ impl Machine {
         let gateway = docker(&["network", "inspect", "--format", GATEWAY, network])?;
         let machine = Self { address, gateway, container, _cleanup: cleanup };
         machine.run("until systemctl --quiet is-active docker; do sleep 0.2; done").await?;
+        machine.run("ln -s /opt/corediscover /usr/local/bin").await?;
         machine.run("tar -c -C / tools | docker import - tools").await?;
         Ok(machine)
     }
