@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
-use corediscover_catalog::volume_backups::{Access, Backup, Part, Repository, SetName, StoredCopy};
+use corediscover_catalog::volume_backups::{Access, Backup, Part, SetName, StoredCopy};
 use corediscover_host::hint::fault;
 use corediscover_host::{runtime, web};
 use serde::{Deserialize, Serialize};
@@ -30,8 +30,6 @@ pub trait Observer {
     fn progress(&mut self, bytes: u64) -> anyhow::Result<()>;
     /// A copy has failed, and the next one is tried.
     fn skipped(&mut self, reason: &str) -> anyhow::Result<()>;
-    /// A repository could be reached, but restic could not read the backup from it.
-    fn unreadable(&mut self, repository: &Repository) -> anyhow::Result<()>;
 }
 
 impl Source {
@@ -50,15 +48,9 @@ impl Source {
             let address =
                 Address::reach(runtime.handle(), &self.access, &self.set, &copy.repository, Purpose::Read)?;
             let restic = Restic::new(program.clone(), address, &self.access, &self.set)?;
-            let mut is_given_up = false;
-            let restored = restic.restore(&copy.snapshot, part, &unfinished, &mut |bytes| {
-                let result = check_room(0).and_then(|()| observer.progress(bytes.min(expected.bytes)));
-                result.inspect_err(|_| is_given_up = true)
-            });
-            if restored.is_err() && !is_given_up {
-                observer.unreadable(&copy.repository)?;
-            }
-            restored?;
+            restic.restore(&copy.snapshot, part, &unfinished, &mut |bytes| {
+                check_room(0).and_then(|()| observer.progress(bytes.min(expected.bytes)))
+            })?;
             check_size(&unfinished.join(part), *expected)
         };
         let mut errors = Vec::new();

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
-use corediscover_catalog::volume_backups::{Repository, part_name};
+use corediscover_catalog::volume_backups::part_name;
 use corediscover_host::hint::fault;
 use corediscover_scheduler::model::unit_data::Store;
 use corediscover_volumes::fetch::{Observer, Source};
@@ -51,8 +51,6 @@ pub enum FetchEvent {
     Progress(u64),
     /// The reason why a copy could not be used.
     Skipped(String),
-    /// The backup could not be read from a repository that was reached.
-    Unreadable(Repository),
 }
 
 impl Machine {
@@ -114,10 +112,6 @@ impl Observer for Printer {
 
     fn skipped(&mut self, reason: &str) -> Result<()> {
         print(&FetchEvent::Skipped(reason.to_owned()))
-    }
-
-    fn unreadable(&mut self, repository: &Repository) -> Result<()> {
-        print(&FetchEvent::Unreadable(repository.clone()))
     }
 }
 

@@ -12,9 +12,6 @@ pub mod unit;
 pub const DUMP_PART: &str = "@dump";
 /// The file in [`DUMP_PART`] with that output.
 pub(crate) const DUMP_FILE: &str = "output";
-/// The problem that `app restore` records for a repository. The machine that looks after the repository then checks all of it.
-pub const SUSPECTED_DAMAGE: &str = "a restore could not read a backup from the repository, so it may be damaged. A holder checks \
-    its repository within minutes, and the bucket is checked after the next backup";
 /// The directories in which restic is searched.
 pub const PROGRAM_DIRECTORIES: [&str; 3] = ["/opt/bin", "/usr/local/bin", "/usr/bin"];
 /// Tells an operator how to supply restic.

@@ -23,8 +23,6 @@ const CHECKED: &str = "checked";
 const VISITED: &str = "visited";
 /// It contains the number of the part that has failed its check.
 const DAMAGED: &str = "damaged";
-/// It exists from a restore's failure until all parts have been checked, or until one has failed.
-const SUSPECTED: &str = "suspected";
 const EMPTIED: &str = "emptied";
 
 /// The directory of a set's markers.
@@ -74,14 +72,10 @@ fn prune_and_check(
 ) -> anyhow::Result<()> {
     let Subject { agent, name, .. } = subject;
     let (markers, Some(upload)) = (markers(name)?, &access.bucket) else { return Ok(()) };
-    if subject.is_suspected() {
-        touch(&markers.join(SUSPECTED))?;
-    }
-    let is_suspected = markers.join(SUSPECTED).exists();
-    let is_retry = subject.is_suspected() || (is_manual && subject.problem().is_some());
+    let is_retry = is_manual && subject.problem().is_some();
     // The other parts would pass their checks, so a damaged part is the one that is checked again.
     let damaged_part = read_text(&markers.join(DAMAGED)).ok().and_then(|text| text.parse().ok());
-    let is_check_due = is_retry || is_suspected || is_due(&markers.join(CHECKED), CHECK_INTERVAL);
+    let is_check_due = is_retry || is_due(&markers.join(CHECKED), CHECK_INTERVAL);
     if !is_retry
         && (!is_due(&markers.join(VISITED), PRUNE_INTERVAL) || (damaged_part.is_some() && !is_check_due))
     {
@@ -94,23 +88,19 @@ fn prune_and_check(
         let password = access.passwords.get(name.application()).context("the application has no password")?;
         agent.runtime.block_on(upload_password(upload, &access.lineage, name, password))?;
         let part = damaged_part.unwrap_or(clock::now() / 86_400 % CHECK_PARTS + 1);
-        for part in if is_suspected && damaged_part.is_none() { 1..=CHECK_PARTS } else { part..=part } {
-            // A failed download looks like damage too.
-            match restic.check(part, CHECK_PARTS).or_else(|_| restic.check(part, CHECK_PARTS)) {
-                Err(error) if Failure::is_damage(&error) => {
-                    write_atomic(&markers.join(DAMAGED), part.to_string().as_bytes(), MODE_PRIVATE)?;
-                    paths::remove(&markers.join(SUSPECTED))?;
-                    touch(&markers.join(CHECKED))?;
-                    let path = format!("volumes/{}/{name}/", access.lineage);
-                    return Err(error.context(format!(
-                        "the repository is damaged. Repair it with restic, or move the objects below {path} away, and then run \
-                         `app backup`"
-                    )));
-                }
-                result => result.context("cannot check the repository")?,
+        // A failed download looks like damage too.
+        match restic.check(part, CHECK_PARTS).or_else(|_| restic.check(part, CHECK_PARTS)) {
+            Err(error) if Failure::is_damage(&error) => {
+                write_atomic(&markers.join(DAMAGED), part.to_string().as_bytes(), MODE_PRIVATE)?;
+                touch(&markers.join(CHECKED))?;
+                let path = format!("volumes/{}/{name}/", access.lineage);
+                return Err(error.context(format!(
+                    "the repository is damaged. Repair it with restic, or move the objects below {path} away, and then run \
+                     `app backup`"
+                )));
             }
+            result => result.context("cannot check the repository")?,
         }
-        paths::remove(&markers.join(SUSPECTED))?;
         paths::remove(&markers.join(DAMAGED))?;
         touch(&markers.join(CHECKED))?;
     }

@@ -108,10 +108,6 @@ impl Local<'_> {
         if fs::read_dir(path.join("locks")).is_ok_and(|mut locks| locks.next().is_some()) {
             restic.unlock()?;
         }
-        // An error may replace the problem, and the check must then still be due.
-        if subject.is_suspected() {
-            paths::remove(&path.join(CHECKED))?;
-        }
         if is_due(&path.join(CHECKED), CHECK_INTERVAL) {
             match restic.check(1, 1).or_else(|_| restic.check(1, 1)) {
                 Err(error) if Failure::is_damage(&error) => return self.set_aside(&error),
@@ -123,8 +119,7 @@ impl Local<'_> {
             // A prune also fails on damaged files, which the next round then finds.
             drop(paths::remove(&path.join(CHECKED)));
         });
-        let problem =
-            subject.problem().filter(|_| self.damaged_path().exists() && !subject.is_suspected()).cloned();
+        let problem = subject.problem().filter(|_| self.damaged_path().exists()).cloned();
         subject.report(lost.context("cannot remove the expired backups")?, problem)
     }
 

@@ -13,7 +13,6 @@ use corediscover_catalog::volume_backups::{Access, Backup, BackupSet, Repository
 use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 
 use crate::agent::Agent;
-use crate::model::SUSPECTED_DAMAGE;
 use crate::model::snapshots::{self, Listed, Stored};
 use crate::restic::{Failure, Restic};
 
@@ -58,11 +57,6 @@ impl<'a> Subject<'a> {
             .iter()
             .find(|problem| problem.repository == self.repository)
             .map(|problem| &problem.message)
-    }
-
-    /// Whether a restore has failed to read the repository since its last check.
-    fn is_suspected(&self) -> bool {
-        self.problem().is_some_and(|problem| problem == SUSPECTED_DAMAGE)
     }
 
     /// Writes to the log only if there is news.

@@ -119,17 +119,17 @@ impl Scene<'_> {
         assert_has(&project.refusal(&restore), "no copy of the backup");
         assert_eq!((inspect(home, DATABASE, "State.Pid"), bank.transfers()), (process, acknowledged));
 
-        // The failed restores raise the alarms, and make the holders check before the day is over.
         for machine in damaged {
-            let alarm = format!("started the backups of shop/db have a problem on {}", machine.name);
-            assert_has(&webhook.wait_for(&alarm), "may be damaged");
+            machine.shell(&format!("rm -f {repository}/checked; touch /run/proceed"));
         }
         for machine in damaged {
-            machine.shell("touch /run/proceed");
+            assert_has(
+                &webhook
+                    .wait_for(&format!("started the backups of shop/db have a problem on {}", machine.name)),
+                "damaged",
+            );
         }
-        eventually(TIMEOUT, "the holders set their repositories aside", || {
-            project.backups().iter().all(|row| row["id"] != backup["id"]).then_some(())
-        });
+        assert!(project.backups().iter().all(|row| row["id"] != backup["id"]));
         project.back_up();
         project.run("corediscover app restore -y db");
         bank.audit(acknowledged);

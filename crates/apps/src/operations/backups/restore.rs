@@ -2,7 +2,6 @@
 //!
 //! The backup is fetched and verified while the service keeps running. Only then does the service stop, for the time of a rename.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -11,7 +10,7 @@ use corediscover_base::count::relative;
 use corediscover_base::size;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::rows::Presence;
-use corediscover_catalog::volume_backups::{Backup, Report, Repository, SetChange, SetName};
+use corediscover_catalog::volume_backups::{Backup, Report, SetName};
 use corediscover_fleet::Machine;
 use corediscover_fleet::commands::session::Session;
 use corediscover_fleet::data::{Destination, Fetch, FetchEvent};
@@ -20,7 +19,7 @@ use corediscover_host::hint::{self, WithHint as _, fault};
 use corediscover_scheduler::operations::cluster::find_node;
 use corediscover_volumes::fetch::Source;
 use corediscover_volumes::loader::Loader;
-use corediscover_volumes::model::{DUMP_PART, SUSPECTED_DAMAGE};
+use corediscover_volumes::model::DUMP_PART;
 
 use super::switch::Switch;
 use super::{refused, select};
@@ -146,14 +145,12 @@ impl Restorer<'_> {
             Source { access: self.remote.backup_access(set)?, set: set.clone(), backup: backup.clone() };
         let (bar, mut shown, mut warnings) =
             (console.progress_bar(set.label(), backup.bytes()), 0, Vec::new());
-        let (lineage, mut unreadable) = (source.access.lineage.clone(), BTreeSet::new());
         let result = machine.fetch(Fetch { source, destination, loader }, &mut |event| {
             match event {
                 FetchEvent::Progress(total) => {
                     bar(total.saturating_sub(shown));
                     shown = shown.max(total);
                 }
-                FetchEvent::Unreadable(repository) => drop(unreadable.insert(repository)),
                 FetchEvent::Skipped(reason) => {
                     warnings.push(format!("another copy was used instead of the one on {reason}"));
                 }
@@ -161,26 +158,12 @@ impl Restorer<'_> {
             check_interruption(signal)
         });
         drop(bar);
-        // No machine checks the bucket of a predecessor, so a problem of that one would never be resolved.
-        for repository in
-            unreadable.into_iter().filter(|one| one.place.node().is_some() || one.lineage == lineage)
-        {
-            warnings.extend(self.request_check(set, repository).err().map(|error| hint::causes(&error)));
-        }
         warnings.dedup();
         for warning in warnings {
             console.note(&format!("warning: {warning}"));
         }
         // The error of an interruption would otherwise read like a lost connection.
         check_interruption(signal).and(result)
-    }
-
-    /// The copies stay listed until the check has confirmed the damage, because a failed download looks the same.
-    fn request_check(&self, set: &SetName, repository: Repository) -> anyhow::Result<()> {
-        let context = format!("cannot request a check of the repository on {}", repository.place);
-        let problem = Some(SUSPECTED_DAMAGE.to_owned());
-        let change = SetChange::Inspected { repository, lost: BTreeSet::new(), problem };
-        self.remote.change_backups(set, change).map(drop).context(context)
     }
 
     /// Returns `None` if the service has been removed.
