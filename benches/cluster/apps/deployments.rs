@@ -98,7 +98,7 @@ pub(super) async fn rebuild(workstation: &Machine, machines: &[Machine]) -> Resu
     const BUILD_AND_DEPLOY: &str = "DOCKER_BUILDKIT=0 corediscover deploy";
     let compose_up = format!("DOCKER_BUILDKIT=0 {COMPOSE_UP} --build");
     let link = Link::install(workstation, machines, DISTANT).await?;
-    let kibibytes = || link.take_sent() as f64 / 1024.0;
+    let kibibytes = || f64::from(u32::try_from(link.take_sent() >> 10).unwrap_or(u32::MAX));
     let mut services = idle_services(1);
     services["s0"]["image"] = json!("built");
     services["s0"]["build"] = json!("source");

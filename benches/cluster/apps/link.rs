@@ -56,14 +56,15 @@ impl Link {
 }
 
 async fn serve(listener: TcpListener, machine: String, delay: Duration, sent: Arc<AtomicU64>) -> Result<()> {
+    let mut streams = JoinSet::new();
     loop {
         let (client, _) = listener.accept().await?;
         let server = TcpStream::connect((machine.as_str(), SSH_PORT)).await?;
         client.set_nodelay(true)?;
         server.set_nodelay(true)?;
         let ((from_client, to_client), (from_server, to_server)) = (client.into_split(), server.into_split());
-        tokio::spawn(forward(from_client, to_server, delay, Arc::clone(&sent)));
-        tokio::spawn(forward(from_server, to_client, delay, Arc::default()));
+        streams.spawn(forward(from_client, to_server, delay, Arc::clone(&sent)));
+        streams.spawn(forward(from_server, to_client, delay, Arc::default()));
     }
 }
 

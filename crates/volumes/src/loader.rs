@@ -160,7 +160,10 @@ mod tests {
         let variables = ["PATH=/bin", "KEY=a=\nb", "LD_PRELOAD=a\nb", "UNSET"].map(str::to_owned);
         pass_variables(&mut command, &variables, &file).unwrap();
         assert_eq!(std::fs::read_to_string(&file).unwrap(), "PATH=/bin\n");
-        assert_eq!(Vec::from_iter(command.get_args()), ["--env=KEY", "--env-file", file.to_str().unwrap()]);
-        assert_eq!(Vec::from_iter(command.get_envs()), [("KEY".as_ref(), Some("a=\nb".as_ref()))]);
+        assert_eq!(
+            command.get_args().collect::<Vec<_>>(),
+            ["--env=KEY", "--env-file", file.to_str().unwrap()]
+        );
+        assert_eq!(command.get_envs().collect::<Vec<_>>(), [("KEY".as_ref(), Some("a=\nb".as_ref()))]);
     }
 }

@@ -121,8 +121,8 @@ impl<'a> Remote<'a> {
         overview: &Overview,
         work: impl Fn(&str, &dyn Host) -> T + Sync,
     ) -> BTreeMap<String, T> {
-        let (nodes, results) =
-            (Vec::from_iter(self.nodes(overview).into_keys()), Mutex::new(BTreeMap::new()));
+        let nodes: Vec<String> = self.nodes(overview).into_keys().collect();
+        let results = Mutex::new(BTreeMap::new());
         self.connection.for_each_host(overview, &nodes, &|node, host| {
             let result = work(node, host);
             results.lock().insert(node.to_owned(), result);

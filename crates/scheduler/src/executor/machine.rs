@@ -152,9 +152,10 @@ impl<'a> Machine<'a> {
         let is_busy = self.executor.is_busy() || self.fetcher.is_busy || is_checking;
         let interval = if is_busy { BUSY_INTERVAL } else { HEARTBEAT_INTERVAL };
         let delay = self.executor.time_to_progress(now).map_or(interval, |time| time.min(interval));
+        let units = self.executor.units_to_observe();
         tokio::select! {
             () = sleep(delay) => {}
-            () = self.events.next() => {}
+            () = self.events.next(&units) => {}
             () = self.fetcher.finish() => {}
             () = self.preparations.finish() => {}
             () = self.images.finish() => {}

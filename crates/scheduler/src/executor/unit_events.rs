@@ -1,10 +1,13 @@
 //! Reports that a unit may have started, ended or changed its status, so that the next step does not wait for its interval.
 
+use std::collections::BTreeSet;
+use std::ffi::CStr;
+use std::io;
+use std::mem::MaybeUninit;
 use std::path::Path;
 
 use corediscover_host::files::create_private_folder;
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
-use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe::Receiver;
 
 use super::observer::INVOCATIONS;
@@ -23,17 +26,37 @@ impl UnitEvents {
         Self(events.ok())
     }
 
-    /// Waits for an event since the last call.
-    pub(super) async fn next(&mut self) {
-        let mut buffer = [0; BUFFER_BYTES];
-        if let Some(events) = &mut self.0
-            && events.read(&mut buffer).await.is_ok()
+    /// Waits for an event of one of these units since the last call.
+    pub(super) async fn next(&self, units: &BTreeSet<String>) {
+        if let Some(events) = &self.0
+            && until_event(events, units).await.is_ok()
         {
-            while events.try_read(&mut buffer).is_ok_and(|count| count > 0) {}
-        } else {
-            std::future::pending::<()>().await;
+            return;
+        }
+        std::future::pending::<()>().await;
+    }
+}
+
+async fn until_event(events: &Receiver, units: &BTreeSet<String>) -> io::Result<()> {
+    let is_relevant = |event: inotify::Event<'_>| {
+        // An event without a name reports that others were lost.
+        let name = event.file_name().map(CStr::to_string_lossy);
+        name.is_none_or(|name| units.contains(name.trim_start_matches("invocation:")))
+    };
+    let mut has_event = false;
+    while !has_event {
+        events.readable().await?;
+        let mut buffer = [MaybeUninit::uninit(); BUFFER_BYTES];
+        let mut reader = inotify::Reader::new(events, &mut buffer);
+        loop {
+            match events.try_io(|| Ok(is_relevant(reader.next()?))) {
+                Ok(is_relevant) => has_event |= is_relevant,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                Err(error) => return Err(error),
+            }
         }
     }
+    Ok(())
 }
 
 fn watch() -> anyhow::Result<Receiver> {

@@ -54,9 +54,11 @@ impl<'a> Cluster<'a> {
         self.transport.sleep(INTERVAL_MIN);
         let request =
             Request::StateAfter { index: self.index.get(), wait: wait.saturating_sub(INTERVAL_MIN) };
-        // A failed request has not waited, and the caller will repeat it.
-        let IndexedState { index, state } =
-            self.send(&request).inspect_err(|_| self.transport.sleep(wait))?;
+        let Ok(IndexedState { index, state }) = self.send(&request) else {
+            // The transport may have turned to a machine with an earlier release.
+            self.transport.sleep(wait);
+            return self.overview();
+        };
         self.index.set(index);
         check_contacted(state)
     }

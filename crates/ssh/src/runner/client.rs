@@ -9,10 +9,10 @@ use corediscover_base::shell::command_line;
 use corediscover_host::hint::{WithHint as _, advise};
 use parking_lot::Mutex;
 use rustix::net::{Shutdown, shutdown};
-use ssh2::Channel;
+use ssh2::{Channel, Session};
 
 use super::{GREETING, Request, Response, read_bytes, read_line, write_message};
-use crate::channel::{LOST_ADVICE, Lost};
+use crate::channel::{LOST_ADVICE, Lost, NonBlockingGuard, ready};
 use crate::command::{check_output_size, timed_out};
 use crate::{Answer, Connection};
 
@@ -43,6 +43,12 @@ impl Drop for Runner {
 }
 
 impl Running {
+    /// Whether the runner waits for a request.
+    fn is_idle(&mut self, session: &Session) -> bool {
+        let _unblocked = NonBlockingGuard::new(session);
+        matches!(ready(self.channel.read(&mut [0])), Ok(None))
+    }
+
     fn exchange(&mut self, words: &[&str], input: &[u8], limit: Option<Duration>) -> anyhow::Result<Answer> {
         let words = words.iter().map(|word| (*word).to_owned()).collect();
         let sent = write_message(&mut self.channel, &Request { words, input_bytes: input.len() }, &[input]);
@@ -113,6 +119,8 @@ impl Connection {
         limit: Option<Duration>,
     ) -> Option<anyhow::Result<Answer>> {
         let (mut runner, _paused) = (self.runner.0.lock(), self.keepalive.pause());
+        // sshd may close an idle session (`ChannelTimeout`). Nothing has been sent yet, so the caller can use a new one.
+        drop(runner.take_if(|running| !running.is_idle(&self.session)));
         let result = runner.as_mut()?.exchange(words, input, limit);
         // The rest of this response would be taken for the next one.
         if result.is_err() {

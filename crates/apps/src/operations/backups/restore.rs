@@ -151,6 +151,9 @@ impl Restorer<'_> {
                     bar(total.saturating_sub(shown));
                     shown = shown.max(total);
                 }
+                FetchEvent::Created(parent) => warnings.push(format!(
+                    "{parent} was created as an ordinary directory. Mounting a disk there later would hide the data"
+                )),
                 FetchEvent::Skipped(reason) => {
                     warnings.push(format!("another copy was used instead of the one on {reason}"));
                 }

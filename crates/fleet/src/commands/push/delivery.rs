@@ -32,7 +32,8 @@ pub(super) struct Delivery<'a> {
 #[derive(Default)]
 struct Preparation<'a> {
     ids: Vec<String>,
-    lacking: Vec<Engine<'a>>,
+    /// It is `None` if no engine lacks the image.
+    recipient: Option<Recipient<'a>>,
     replaces: bool,
     warnings: Vec<anyhow::Error>,
 }
@@ -41,6 +42,7 @@ struct Preparation<'a> {
 fn prepare<'a>(machine: &'a Machine, reference: &str, image: &Image) -> anyhow::Result<Preparation<'a>> {
     let Lookup { engines, errors } = Lookup::on(machine, reference)?;
     let mut state = Preparation { warnings: errors, ..Preparation::default() };
+    let mut lacking = Vec::new();
     for (engine, found) in engines {
         match found {
             Some(found) if found.has_content_of(image) => state.ids.push(found.id),
@@ -48,11 +50,12 @@ fn prepare<'a>(machine: &'a Machine, reference: &str, image: &Image) -> anyhow::
                 state.replaces |= other.is_some();
                 match engine.tag(&image.id, reference, image)? {
                     Some(id) => state.ids.push(id),
-                    None => state.lacking.push(engine),
+                    None => lacking.push(engine),
                 }
             }
         }
     }
+    state.recipient = (!lacking.is_empty()).then(|| Recipient::new(machine, lacking));
     Ok(state)
 }
 
@@ -93,8 +96,8 @@ impl<'a> Delivery<'a> {
         for error in &state.warnings {
             output.note(&format!("warning: {name}: skipping one of its engines: {}", causes(error)));
         }
-        if !state.lacking.is_empty() {
-            self.pending.push(Recipient { machine, engines: state.lacking });
+        if let Some(recipient) = state.recipient {
+            self.pending.push(recipient);
         } else if state.ids.is_empty() {
             output.note(&format!("{name}: skipped, because it has neither Docker nor Podman"));
         } else {
@@ -114,7 +117,7 @@ impl<'a> Delivery<'a> {
         let saved =
             source.save(self.reference, &self.image, &output.progress_bar(&label, self.image.bytes))?;
         let recipients = std::mem::take(&mut self.pending);
-        for Outcome { machine, ids } in upload::send(&saved, self.reference, &self.image, recipients, output)?
+        for Outcome { machine, ids } in upload::send(&saved, self.reference, &self.image, recipients, output)
         {
             if let Some(ids) = ids {
                 self.holders.push(machine);

@@ -9,10 +9,11 @@ use corediscover_host::console::Console;
 use corediscover_host::hint::causes;
 use corediscover_scheduler::operations::report::report_failure;
 
+use crate::Machine;
 use crate::images::{Archive, Engine, SavedImage};
 use crate::model::image::Image;
+use crate::model::layers::Stock;
 use crate::parallel::on_all_limited;
-use crate::{Machine, on_all};
 
 /// All uploads share the workstation's link, so more of them would only make each one slower.
 const UPLOADS_MAX: usize = 8;
@@ -21,6 +22,15 @@ pub(super) struct Recipient<'a> {
     pub(super) machine: &'a Machine,
     /// The engines that lack the image.
     pub(super) engines: Vec<Engine<'a>>,
+    stock: Stock,
+}
+
+impl<'a> Recipient<'a> {
+    /// One archive serves all engines, so a machine with two of them gets all layers.
+    pub(super) fn new(machine: &'a Machine, engines: Vec<Engine<'a>>) -> Self {
+        let stock = if let [engine] = engines[..] { engine.stock() } else { Stock::Unknown };
+        Self { machine, engines, stock }
+    }
 }
 
 pub(super) struct Outcome<'a> {
@@ -45,19 +55,24 @@ pub(super) fn send<'a>(
     image: &Image,
     recipients: Vec<Recipient<'a>>,
     output: &mut dyn Console,
-) -> anyhow::Result<Vec<Outcome<'a>>> {
-    let unneeded = |recipient: &Recipient<'_>| match recipient.engines[..] {
-        [engine] => engine.stock().unneeded(saved.layers()),
-        _ => BTreeSet::new(),
-    };
+) -> Vec<Outcome<'a>> {
     let mut groups: BTreeMap<BTreeSet<String>, Vec<Recipient<'a>>> = BTreeMap::new();
-    for (omitted, recipient) in on_all(&recipients, unneeded, |_, _| {}).into_iter().zip(recipients) {
-        groups.entry(omitted).or_default().push(recipient);
+    for recipient in recipients {
+        groups.entry(recipient.stock.unneeded(saved.layers())).or_default().push(recipient);
     }
     let mut outcomes = Vec::new();
     // The whole archive comes last, because it also goes to the machines on which a partial one has failed.
     while let Some((omitted, recipients)) = groups.pop_last() {
-        let upload = Upload { saved, reference, image, archive: saved.without(&omitted)?, omitted };
+        let upload = match saved.without(&omitted) {
+            Ok(archive) => Upload { saved, reference, image, omitted, archive },
+            Err(error) => {
+                for Recipient { machine, .. } in recipients {
+                    report_failure(&machine.target.name, &error, output);
+                    outcomes.push(Outcome { machine, ids: None });
+                }
+                continue;
+            }
+        };
         for (result, recipient) in upload.send_to(&recipients, output).into_iter().zip(recipients) {
             if result.is_err() && upload.is_partial() {
                 groups.entry(BTreeSet::new()).or_default().push(recipient);
@@ -66,7 +81,7 @@ pub(super) fn send<'a>(
             }
         }
     }
-    Ok(outcomes)
+    outcomes
 }
 
 impl Upload<'_> {
@@ -80,36 +95,44 @@ impl Upload<'_> {
         output: &mut dyn Console,
     ) -> Vec<anyhow::Result<Vec<String>>> {
         let mut uploads = Vec::new();
-        for Recipient { machine, engines } in recipients {
+        for Recipient { machine, engines, stock } in recipients {
             let bar = output.progress_bar(&machine.target.name, self.archive.bytes * engines.len() as u64);
-            uploads.push((engines, Mutex::new(Some(bar))));
+            uploads.push((engines, stock, Mutex::new(Some(bar))));
         }
         on_all_limited(
             UPLOADS_MAX,
             &uploads,
-            |(engines, bar)| {
+            |(engines, stock, bar)| {
                 // The upload takes its bar, so that the bar disappears when this upload ends.
                 let bar = bar.lock().ok().and_then(|mut bar| bar.take()).unwrap_or_else(|| Box::new(|_| {}));
                 engines
                     .iter()
-                    .map(|engine| self.load(*engine, &bar))
+                    .map(|engine| self.load(*engine, stock, &bar))
                     .collect::<anyhow::Result<Vec<String>>>()
                     .with_context(|| format!("cannot push {}", self.reference))
             },
             |number, result| {
-                self.report(&recipients[number].machine.target.name, result.as_ref().err(), output)
+                self.report(&recipients[number].machine.target.name, result.as_ref().err(), output);
             },
         )
     }
 
-    fn load(&self, engine: Engine<'_>, progress: &(dyn Fn(u64) + Sync)) -> anyhow::Result<String> {
+    fn load(
+        &self,
+        engine: Engine<'_>,
+        stock: &Stock,
+        progress: &(dyn Fn(u64) + Sync),
+    ) -> anyhow::Result<String> {
         // If `docker` is an alias for Podman, the first upload serves both engines.
         if let Some(id) = engine.id_of(self.reference, self.image)? {
             return Ok(id);
         }
         let id = engine.load(&self.archive, self.reference, self.image, progress)?;
         // containerd may accept an image whose blobs have been pruned since they were listed.
-        if self.is_partial() && !self.omitted.is_subset(&engine.stock().unneeded(self.saved.layers())) {
+        if self.is_partial()
+            && matches!(stock, Stock::Containerd(_))
+            && !self.omitted.is_subset(&engine.stock().unneeded(self.saved.layers()))
+        {
             engine.discard(self.reference);
             anyhow::bail!("a layer has disappeared from the machine");
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use corediscover_catalog::schedule::application::SECTION;
-use corediscover_catalog::schedule::detail::{NO_IMAGE, PULLING, cause};
+use corediscover_catalog::schedule::detail::{NO_IMAGE, NOT_REGISTERED, PULLING, STARTING, cause};
 use corediscover_catalog::schedule::messages::{Health, UnitState};
 use corediscover_catalog::schedule::rows::SignedUnit;
 
@@ -148,7 +148,7 @@ fn copy_that_has_run_is_never_listed_as_a_failed_pull() {
 }
 
 #[test]
-fn replica_is_ready_three_seconds_after_its_container_has_started() {
+fn three_seconds_of_probation_count_from_the_start_of_the_container() {
     const REPLICA: &str = "app.shop.web@1.service";
     let mut host = Host { watched: Some(REPLICA), ..Host::default() };
     host.assign(REPLICA, &format!("/bin/true\n[{SECTION}]\nLasting=true"));
@@ -161,10 +161,10 @@ fn replica_is_ready_three_seconds_after_its_container_has_started() {
     };
     // Docker is slow to start the container.
     report(&mut host, Check::Starting);
-    assert_eq!(host.run(10).health, Health::Pending);
+    assert_eq!(host.run(10).detail, STARTING);
     report(&mut host, Check::Absent);
-    assert_eq!(host.run(3).health, Health::Pending);
+    assert_eq!(host.run(3).detail, STARTING);
     assert_eq!(host.executor.time_to_progress(host.now), Some(Duration::from_secs(1)));
-    assert_eq!(host.run(1).health, Health::Ready);
+    assert_eq!(host.run(1).detail, NOT_REGISTERED);
     assert_eq!(host.executor.time_to_progress(host.now), None);
 }
