@@ -75,8 +75,9 @@ fn changed_image_is_sent_without_the_layers_that_a_machine_has() {
     let image = build(&workstation, classic, "third");
     for target in [legacy, containerd] {
         target.shell(
-            r#"printf '%s\n' '#!/bin/sh' '[ "$1" != load ] || /usr/bin/docker rmi $(/usr/bin/docker images -q) >/dev/null 2>&1' \
-            'exec /usr/bin/docker "$@"' >/usr/local/bin/docker && chmod +x /usr/local/bin/docker"#,
+            r#"mv /usr/bin/docker /usr/bin/real-docker &&
+            printf '%s\n' '#!/bin/sh' '[ "$1" != load ] || real-docker rmi $(real-docker images -q) >/dev/null 2>&1' \
+            'exec real-docker "$@"' >/usr/bin/docker && chmod +x /usr/bin/docker"#,
         );
     }
     let output = workstation.run(&format!("fleetctl push {image} 2>&1"));
