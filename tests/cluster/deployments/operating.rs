@@ -140,7 +140,7 @@ fn stopped_containers_survive_a_reboot(project: &Project, machines: &[Machine]) 
     home.until(&["corediscover", "status"], |text| text.contains("3 voters, 1 may fail"));
     assert!(workloads(home).is_empty());
 
-    assert_has(&project.run(DEPLOY), "operated is healthy, at revision 1.");
+    assert_has(&project.run(DEPLOY), "operated is healthy, at revision 2.");
     assert_eq!(inspect(home, &container, "Id"), id);
     assert_eq!(project.run("corediscover app exec db cat /outside-the-volume"), "one\n");
 }
@@ -197,5 +197,5 @@ fn dead_machine_is_only_noted(project: &Project, machines: &[Machine]) {
     assert!(!logs.contains("cannot connect"), "{logs}");
     // This command lists all three machines.
     let output = project.run(&format!("{DEPLOY} 2>&1"));
-    assert!(output.contains("at revision 3") && !output.contains("error:"), "{output}");
+    assert!(output.contains("at revision 4") && !output.contains("error:"), "{output}");
 }

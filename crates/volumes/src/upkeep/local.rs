@@ -108,19 +108,29 @@ impl Local<'_> {
         if fs::read_dir(path.join("locks")).is_ok_and(|mut locks| locks.next().is_some()) {
             restic.unlock()?;
         }
-        if is_due(&path.join(CHECKED), CHECK_INTERVAL) {
-            match restic.check(1, 1).or_else(|_| restic.check(1, 1)) {
-                Err(error) if Failure::is_damage(&error) => return self.set_aside(&error),
-                result => result.context("cannot check the repository")?,
-            }
-            touch(&path.join(CHECKED))?;
+        if is_due(&path.join(CHECKED), CHECK_INTERVAL)
+            && let Some(damage) = self.check(&restic)?
+        {
+            return self.set_aside(&damage);
         }
-        let lost = subject.prune(&restic, &stored, Some(paths::space(path)?.for_prune())).inspect_err(|_| {
-            // A prune also fails on damaged files, which the next round then finds.
-            drop(paths::remove(&path.join(CHECKED)));
-        });
+        let lost = subject.prune(&restic, &stored, Some(paths::space(path)?.for_prune()));
+        // A prune also fails on damaged files, and its own error would not tell the operator that.
+        if lost.is_err()
+            && let Ok(Some(damage)) = self.check(&restic)
+        {
+            return self.set_aside(&damage);
+        }
         let problem = subject.problem().filter(|_| self.damaged_path().exists()).cloned();
         subject.report(lost.context("cannot remove the expired backups")?, problem)
+    }
+
+    /// Reads the whole repository, and returns the description of any damage.
+    fn check(&self, restic: &Restic) -> anyhow::Result<Option<anyhow::Error>> {
+        match restic.check(1, 1).or_else(|_| restic.check(1, 1)) {
+            Ok(()) => touch(&self.path.join(CHECKED)).map(|()| None),
+            Err(error) if Failure::is_damage(&error) => Ok(Some(error)),
+            Err(error) => Err(error.context("cannot check the repository")),
+        }
     }
 
     fn report_all_lost(&self, problem: String) -> anyhow::Result<()> {
