@@ -34,6 +34,7 @@ mod exec;
 mod explain;
 mod fleet;
 mod force_leave;
+mod frequent;
 mod help;
 mod hints;
 mod ignition;
@@ -321,6 +322,9 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
 }
 
 fn parse(args: &[String]) -> Result<CommandLine, clap::Error> {
+    if let Some(command) = frequent::parse(args) {
+        return Ok(CommandLine { command });
+    }
     let mut root = help::grouped(CommandLine::command());
     let mut matches = root.try_get_matches_from_mut(args)?;
     hints::record(&matches);
