@@ -441,7 +441,7 @@ BENCH_CONSUL := $(if $(CONSUL),,$(if $(filter consul,$(or $(BENCH_PARTS),consul)
 BENCH_NETWORK := $(if $(filter network,$(or $(BENCH_PARTS),network)),bench-network-tools)
 BENCH_APPS := $(if $(filter apps,$(or $(BENCH_PARTS),apps)),node-image)
 
-# Prints the tables for docs/benchmarks.md, which takes about 25 minutes. ARGS='--seconds 1 dns kv' runs a shorter subset.
+# Prints the tables for docs/benchmarks.md, which takes about 40 minutes. ARGS='--seconds 1 dns kv' runs a shorter subset.
 # ARGS=scale and ARGS=churn run the two parts that take much memory or time.
 bench: bench-tools $(BENCH_CONSUL) $(BENCH_NETWORK) $(BENCH_APPS) release
 	$(STATIC_BUILD) --features bench --bin corediscover-bench
