@@ -29,6 +29,8 @@ pub(super) fn create(set: &SetName, data: &[&Path]) -> anyhow::Result<PathBuf> {
     create_private_folder(entry.parent().unwrap_or(&entry))?;
     let Some(top) = other_disk(data)? else { return create_private_folder(&entry).map(|()| entry) };
     let directory = top.join(ON_OTHER_DISK).join(set.as_str());
+    // The disk may have been unmounted when its link was removed.
+    paths::remove(&directory)?;
     symlink(&directory, &entry).with_context(|| format!("cannot create {}", entry.display()))?;
     create_private_folder(&top.join(ON_OTHER_DISK))?;
     create_private_folder(&directory).map(|()| directory)
