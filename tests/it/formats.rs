@@ -234,7 +234,7 @@ fn release_0_1_client_serves_its_replica_without_servers() {
         (machine.dig(&["redis.service.consul"]) == ["127.77.7.2"]).then_some(())
     });
     assert!(
-        !machine.log().contains("discarding the saved catalog replica") && !machine.log().contains("damaged"),
+        !machine.log().contains("discarding the saved local catalog") && !machine.log().contains("damaged"),
         "{}",
         machine.log()
     );
@@ -402,7 +402,7 @@ fn data_file_in_a_newer_format_is_rejected_with_its_path() {
     machine.start();
     eventually(TIMEOUT, "the agent discards the replica and starts", || {
         let log = machine.log();
-        (log.contains("discarding the saved catalog replica")
+        (log.contains("discarding the saved local catalog")
             && log.contains("format 2")
             && log.contains("agent running"))
         .then_some(())

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use corediscover_base::shell::command_line;
-use corediscover_host::hint::{WithHint as _, fault};
+use corediscover_host::hint::WithHint as _;
 use rustix::event::PollFlags;
 use ssh2::{Channel, ErrorCode};
 
@@ -14,10 +14,9 @@ use super::channel::{
     CHUNK_BYTES, NonBlockingGuard, directions, exit_code, granted, or_lost, ready, still_runs, wait,
 };
 use super::input::Input;
+use super::output::{check_output_size, timed_out};
 use super::{Answer, Connection};
 
-/// Maximum size of a command's output. Units and journals are much smaller.
-pub(super) const OUTPUT_BYTES_MAX: usize = 64 << 20;
 /// libssh2's error if the machine refuses a channel (`LIBSSH2_ERROR_CHANNEL_FAILURE`).
 const REFUSED: i32 = -21;
 /// How long to retry a refused channel. With `MaxSessions 1`, sshd needs a moment to release the previous one.
@@ -32,18 +31,6 @@ pub enum Stream {
     Stdout,
     /// Standard error.
     Stderr,
-}
-
-pub(super) fn check_output_size(bytes: usize) -> anyhow::Result<()> {
-    anyhow::ensure!(bytes <= OUTPUT_BYTES_MAX, "the command's output exceeds {OUTPUT_BYTES_MAX} bytes");
-    Ok(())
-}
-
-pub(super) fn timed_out(limit: Duration) -> anyhow::Error {
-    fault(
-        format!("the login succeeded, but the machine did not respond within {limit:?}"),
-        "the machine may be busy or have a broken disk; use --timeout 1m to wait longer",
-    )
 }
 
 impl Connection {
@@ -141,6 +128,30 @@ impl Connection {
         self.pump(&mut channel, Input::streamed(header, input), None, is_cancelled, sink)
     }
 
+    /// Starts the [runner](crate::runner) with these words. If that fails, as with an earlier release, the connection has none.
+    pub fn start_runner(&self, words: &[&str]) {
+        let _paused = self.keepalive.pause();
+        if let Ok(channel) = self.start(&command_line(words)) {
+            self.runner.adopt(channel, &self.transport.socket);
+        }
+    }
+
+    /// Whether a runner has started, and has neither failed nor made room for another session since.
+    pub fn has_runner(&self) -> bool {
+        self.runner.is_running()
+    }
+
+    /// Like [`Connection::run_within`], but as the runner's user. Returns `None` if there is no runner.
+    pub fn run_in_runner(
+        &self,
+        words: &[&str],
+        input: &[u8],
+        limit: Option<Duration>,
+    ) -> Option<anyhow::Result<Answer>> {
+        let _paused = self.keepalive.pause();
+        self.runner.run(&self.session, words, input, limit)
+    }
+
     /// Opens a channel for a program or a shell.
     pub(super) fn open_channel(&self) -> anyhow::Result<Channel> {
         let (begun, _paused) = (Instant::now(), self.keepalive.pause());
@@ -166,7 +177,7 @@ impl Connection {
         }
     }
 
-    pub(super) fn start(&self, command: &str) -> anyhow::Result<Channel> {
+    fn start(&self, command: &str) -> anyhow::Result<Channel> {
         let _paused = self.keepalive.pause();
         let mut channel = self.open_channel()?;
         granted(channel.exec(command), "the machine refused to run the command")?;

@@ -1,6 +1,24 @@
-//! The result of a program that has run on a machine.
+//! The result of a program that has run on a machine, and its limits.
+
+use std::time::Duration;
 
 use anyhow::bail;
+use corediscover_host::hint::fault;
+
+/// Maximum size of a command's output. Units and journals are much smaller.
+pub(super) const OUTPUT_BYTES_MAX: usize = 64 << 20;
+
+pub(super) fn check_output_size(bytes: usize) -> anyhow::Result<()> {
+    anyhow::ensure!(bytes <= OUTPUT_BYTES_MAX, "the command's output exceeds {OUTPUT_BYTES_MAX} bytes");
+    Ok(())
+}
+
+pub(super) fn timed_out(limit: Duration) -> anyhow::Error {
+    fault(
+        format!("the login succeeded, but the machine did not respond within {limit:?}"),
+        "the machine may be busy or have a broken disk; use --timeout 1m to wait longer",
+    )
+}
 
 /// The output and exit code of a program.
 pub struct Answer {

@@ -5,7 +5,6 @@ use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use corediscover_base::shell::command_line;
 use corediscover_host::hint::{WithHint as _, advise};
 use parking_lot::Mutex;
 use rustix::net::{Shutdown, shutdown};
@@ -13,8 +12,7 @@ use ssh2::{Channel, Session};
 
 use super::{GREETING, Request, Response, read_bytes, read_line, write_message};
 use crate::channel::{LOST_ADVICE, Lost, NonBlockingGuard, ready};
-use crate::command::{check_output_size, timed_out};
-use crate::{Answer, Connection};
+use crate::output::{Answer, check_output_size, timed_out};
 
 /// A connection's runner, if it has one.
 #[derive(Default)]
@@ -27,6 +25,40 @@ struct Running {
 }
 
 impl Runner {
+    /// Keeps the channel if its command greets as a runner.
+    pub(crate) fn adopt(&self, mut channel: Channel, socket: &OwnedFd) {
+        let mut greeting = [0; GREETING.len()];
+        if channel.read_exact(&mut greeting).is_ok()
+            && greeting == GREETING
+            && let Ok(socket) = socket.try_clone()
+        {
+            *self.0.lock() = Some(Running { channel, socket });
+        }
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        self.0.lock().is_some()
+    }
+
+    /// Returns `None` if there is no runner.
+    pub(crate) fn run(
+        &self,
+        session: &Session,
+        words: &[&str],
+        input: &[u8],
+        limit: Option<Duration>,
+    ) -> Option<anyhow::Result<Answer>> {
+        let mut runner = self.0.lock();
+        // sshd may close an idle session (`ChannelTimeout`). Nothing has been sent yet, so the caller can use a new one.
+        drop(runner.take_if(|running| !running.is_idle(session)));
+        let result = runner.as_mut()?.exchange(words, input, limit);
+        // The rest of this response would be taken for the next one.
+        if result.is_err() {
+            *runner = None;
+        }
+        Some(result)
+    }
+
     pub(crate) fn stop(&self) {
         *self.0.lock() = None;
     }
@@ -88,44 +120,5 @@ impl Read for Patient<'_> {
                 result => return result,
             }
         }
-    }
-}
-
-impl Connection {
-    /// Starts the runner with these words. If that fails, as with an earlier release, the connection has none.
-    pub fn start_runner(&self, words: &[&str]) {
-        let start = || {
-            let _paused = self.keepalive.pause();
-            let mut channel = self.start(&command_line(words))?;
-            let mut greeting = [0; GREETING.len()];
-            channel.read_exact(&mut greeting)?;
-            anyhow::ensure!(greeting == GREETING, "the command is not a runner");
-            Ok(Running { channel, socket: self.transport.socket.try_clone()? })
-        };
-        let runner = start().ok();
-        *self.runner.0.lock() = runner;
-    }
-
-    /// Whether a runner has started, and has neither failed nor made room for another session since.
-    pub fn has_runner(&self) -> bool {
-        self.runner.0.lock().is_some()
-    }
-
-    /// Like [`Connection::run_within`], but as the runner's user. Returns `None` if there is no runner.
-    pub fn run_in_runner(
-        &self,
-        words: &[&str],
-        input: &[u8],
-        limit: Option<Duration>,
-    ) -> Option<anyhow::Result<Answer>> {
-        let (mut runner, _paused) = (self.runner.0.lock(), self.keepalive.pause());
-        // sshd may close an idle session (`ChannelTimeout`). Nothing has been sent yet, so the caller can use a new one.
-        drop(runner.take_if(|running| !running.is_idle(&self.session)));
-        let result = runner.as_mut()?.exchange(words, input, limit);
-        // The rest of this response would be taken for the next one.
-        if result.is_err() {
-            *runner = None;
-        }
-        Some(result)
     }
 }

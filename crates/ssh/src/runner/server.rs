@@ -8,9 +8,8 @@ use std::thread;
 use anyhow::Context as _;
 
 use super::{GREETING, Request, Response, read_bytes, read_line, write_message};
-use crate::Answer;
 use crate::channel::ENDED_BY_SIGNAL;
-use crate::command::OUTPUT_BYTES_MAX;
+use crate::output::{Answer, OUTPUT_BYTES_MAX};
 
 /// A shell's exit codes for a program that cannot be executed, and for one that is missing.
 const NOT_EXECUTABLE: i32 = 126;
