@@ -71,7 +71,9 @@ case $verb in
       if [ -e "/etc/systemd/system/$unit" ]; then load=loaded; fi
       active=$(cat "/var/lib/state/$unit" 2>/dev/null || echo inactive)
       case $active in active) sub=running ;; failed) sub=failed ;; *) sub=dead ;; esac
+      case $asked in *=Id,*) echo "Id=$unit" ;; esac
       printf 'LoadState=%s\nActiveState=%s\nSubState=%s\n' "$load" "$active" "$sub"
+      [ $# = 1 ] || echo
     done ;;
   cat)
     for unit; do cat "/etc/systemd/system/$unit" "/etc/systemd/system/$unit.d"/*.conf 2>/dev/null; done ;;
