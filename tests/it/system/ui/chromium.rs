@@ -46,10 +46,12 @@ pub(crate) struct Page {
 }
 
 impl Page {
-    /// Starts a browser and opens `url`.
+    /// Starts a browser, and waits until it has loaded `url`.
     pub(crate) fn open(url: &str) -> Self {
         let mut page = Self::start(NO_NAMES);
         page.navigate(url);
+        // Chromium confirms a navigation before it has parsed the document.
+        page.until("document.readyState === 'complete'");
         page
     }
 
