@@ -160,10 +160,11 @@ impl<'a> Builder<'a> {
         let content = Content(serde_json::json!(self.container).to_string().into());
         let file = AttachedFile { content, mode: 0o400, ..AttachedFile::default() };
         self.attachments.files.insert(container::FILE.to_owned(), file);
-        if self.attachments.files.len() > FILES_MAX || self.attachments.bytes() > BYTES_MAX - MARGIN_BYTES {
+        let bytes_max = BYTES_MAX - MARGIN_BYTES;
+        if self.attachments.files.len() > FILES_MAX || self.attachments.bytes() > bytes_max {
             return Err(self.problem(
                 "environment",
-                format!("the environment, secrets and configs of a service are limited to {FILES_MAX} files and 1 MiB"),
+                format!("the environment, secrets and configs of a service are limited to {FILES_MAX} files and {} KiB", bytes_max >> 10),
                 "use a read-only bind mount for the larger files",
             ));
         }

@@ -74,7 +74,11 @@ impl Builder<'_> {
             let reason = format!(
                 "a service is limited to {SEARCH_DOMAINS_MAX} networks and search domains, with {SEARCH_BYTES_MAX} characters"
             );
-            return Err(self.problem("networks", reason, "use fewer networks, or shorter names"));
+            return Err(self.problem(
+                "networks",
+                reason,
+                "use fewer or shorter names in `networks` and `dns_search`",
+            ));
         }
         domains.extend(own_domains);
         let host = self.container.host();
