@@ -114,7 +114,7 @@ impl Local<'_> {
             return self.set_aside(&damage);
         }
         let lost = subject.prune(&restic, &stored, Some(paths::space(path)?.for_prune()));
-        // A prune also fails on damaged files, and its own error would not tell the operator that.
+        // A prune also fails on damaged files, but its error does not name that cause.
         if lost.is_err()
             && let Ok(Some(damage)) = self.check(&restic)
         {
