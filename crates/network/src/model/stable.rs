@@ -10,7 +10,7 @@ use corediscover_registration::directory::Directory;
 
 use super::firewall::{Chain, PREFIX};
 use super::plan::Plan;
-use super::status::{Problem, ProblemKind, StableAddress, StableTarget, Status};
+use super::status::{NO_CONTAINER, Problem, ProblemKind, StableAddress, StableTarget, Status};
 
 const REJECTION: &str = "UNFORWARDED";
 
@@ -52,7 +52,7 @@ pub(crate) fn describe(directory: &Directory, status: &mut Status) {
         });
         let problem = target.is_none().then(|| Problem {
             kind: ProblemKind::Applications,
-            message: format!("the name {service} of the application {application} leads to no container"),
+            message: format!("the name {service} of the application {application} {NO_CONTAINER}"),
             fix: format!(
                 "`corediscover app -p {application} ps {service}` shows why its replicas do not run"
             ),

@@ -96,6 +96,16 @@ pub struct Problem {
     pub fix: String,
 }
 
+/// The end of the message about a service that has no running replica.
+pub(super) const NO_CONTAINER: &str = "leads to no container";
+
+impl Problem {
+    /// Whether the network works, and only a service has no running replica.
+    pub fn is_about_stopped_service(&self) -> bool {
+        self.kind == ProblemKind::Applications && self.message.ends_with(NO_CONTAINER)
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ProblemKind {

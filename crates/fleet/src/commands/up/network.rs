@@ -198,7 +198,9 @@ impl NetworkRollout {
 /// Fails if the network does not work on the machine, and otherwise returns its warnings.
 fn check_problems(status: &Status) -> anyhow::Result<Option<String>> {
     let describe = |problem: &Problem| format!("{}; to fix this: {}", problem.message, problem.fix);
-    let lines = status.problems.iter().map(describe).collect::<Vec<_>>().join("\n");
+    // During a restore, every machine would report every service, because the units start after the network.
+    let problems = status.problems.iter().filter(|problem| !problem.is_about_stopped_service());
+    let lines = problems.map(describe).collect::<Vec<_>>().join("\n");
     if status.problems.iter().all(|problem| problem.kind.is_warning()) {
         return Ok((!lines.is_empty()).then(|| format!("warning: {lines}")));
     }

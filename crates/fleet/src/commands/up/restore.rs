@@ -197,7 +197,7 @@ impl Restore {
             }
             steps.extend(unclaimed_data(saved, &overview));
         }
-        if self.catalog.table::<Acme>().settings.is_on() {
+        if Features::of(&self.catalog).proxy {
             steps.insert(
                 0,
                 "If the machines have new addresses, update the DNS records of your routes".to_owned(),
