@@ -1,5 +1,7 @@
 //! Full disks, killed processes and damaged files harm neither the service nor its last good backup.
 
+use serde_json::{Value, json};
+
 use super::bank::{self, Bank, DATABASE};
 use super::webhook::Webhook;
 use super::{BY_REQUEST, REPOSITORIES, STAGING, deploy_bank, holders, names};
@@ -38,6 +40,7 @@ fn faults_harm_neither_the_service_nor_its_last_backup() {
     scene.damage_the_copies();
     scene.fill_the_staging_disk();
     scene.interrupt_a_restore();
+    scene.interrupt_the_restore_of_a_stopped_service();
     scene.run_a_writer_during_the_capture();
     scene.overrun_the_pause();
     scene.kill_and_stop_captures();
@@ -163,6 +166,27 @@ impl Scene<'_> {
         );
         home.shell("rm /opt/bin/restic");
         assert_eq!((inspect(home, DATABASE, "State.Pid"), bank.transfers()), (process, acknowledged));
+    }
+
+    /// The lease of a dead command makes the restore wait between the fetch and the switch.
+    fn interrupt_the_restore_of_a_stopped_service(&self) {
+        const RECORD: &str = "corediscover/apps/shop";
+        let Self { project, home, bank, .. } = self;
+        let acknowledged = bank.transfer();
+        project.run("corediscover app stop db");
+        let mut record: Value =
+            serde_json::from_str(&home.shell(&format!("corediscover kv get {RECORD}"))).unwrap();
+        record["Lease"] = json!({ "ID": "dead", "Holder": "nobody" });
+        home.write("/root/record.json", record.to_string().as_bytes());
+        home.shell(&format!("corediscover kv put {RECORD} @/root/record.json"));
+        let output = project.run(
+            "bash -c 'exec corediscover app restore -y db' >restore.log 2>&1 &
+            until grep -qs 'is still running' restore.log; do kill -0 $!; sleep 0.2; done
+            kill -TERM $!; ! wait $! && cat restore.log",
+        );
+        assert_has(&output, "the data is unchanged");
+        project.run("corediscover app start db");
+        assert_eq!(bank.transfers(), acknowledged);
     }
 
     /// systemd-run freezes the containers, so its wrapper runs between the two listings.

@@ -105,6 +105,13 @@ impl Switch<'_, '_, '_> {
             revision.as_ref(),
             self.restorer.request.timeout,
         ))?;
+        // The driver notices a signal only while it waits, and it does not wait for a service that was stopped already.
+        if self.driver.interruption.is_pending() {
+            return Err(fault(
+                "the command was interrupted",
+                "the data is unchanged. Repeat the command to restore it",
+            ));
+        }
         for path in self.machine.activate(self.id, &self.plan.stores())? {
             self.driver
                 .reporter
