@@ -1,10 +1,13 @@
 //! Defers SIGINT and SIGTERM during a rolling update, so that the command can print the state that it leaves.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::{flag, low_level};
+
+/// A handler cannot be removed again, so all deferrals of a process share one set of handlers.
+static REGISTERED: Mutex<Option<Interruption>> = Mutex::new(None);
 
 #[derive(Default)]
 pub struct Interruption {
@@ -17,6 +20,16 @@ pub struct Interruption {
 impl Interruption {
     /// Defers the first signal. A second one terminates the process, even if a request hangs.
     pub fn defer() -> anyhow::Result<Self> {
+        let mut registered = REGISTERED.lock().unwrap_or_else(PoisonError::into_inner);
+        let shared = match &*registered {
+            Some(shared) => shared,
+            None => registered.insert(Self::register()?),
+        };
+        shared.is_fatal.store(shared.is_pending(), Ordering::SeqCst);
+        Ok(Self { signal: shared.signal.clone(), is_fatal: shared.is_fatal.clone() })
+    }
+
+    fn register() -> anyhow::Result<Self> {
         let this = Self::default();
         for signal in [SIGINT, SIGTERM] {
             flag::register_conditional_default(signal, this.is_fatal.clone())?;
