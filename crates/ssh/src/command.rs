@@ -23,6 +23,7 @@ const REFUSED: i32 = -21;
 const REFUSED_MAX: Duration = Duration::from_secs(5);
 /// Delay before a refused channel is retried.
 const REFUSED_WAIT: Duration = Duration::from_millis(20);
+const RUNNER_INPUT_BYTES_MAX: usize = 1 << 20;
 
 /// An output stream of a remote program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -141,13 +142,17 @@ impl Connection {
         self.runner.is_running()
     }
 
-    /// Like [`Connection::run_within`], but as the runner's user. Returns `None` if there is no runner.
+    /// Like [`Connection::run_within`], but as the runner's user. Returns `None` if there is no runner, or if
+    /// the input is large: the runner would hold it in memory, whereas a session streams it.
     pub fn run_in_runner(
         &self,
         words: &[&str],
         input: &[u8],
         limit: Option<Duration>,
     ) -> Option<anyhow::Result<Answer>> {
+        if input.len() > RUNNER_INPUT_BYTES_MAX {
+            return None;
+        }
         let _paused = self.keepalive.pause();
         self.runner.run(&self.session, words, input, limit)
     }
