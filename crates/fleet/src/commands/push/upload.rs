@@ -107,7 +107,13 @@ impl Upload<'_> {
                 let bar = bar.lock().ok().and_then(|mut bar| bar.take()).unwrap_or_else(|| Box::new(|_| {}));
                 engines
                     .iter()
-                    .map(|engine| self.load(*engine, stock, &bar))
+                    .enumerate()
+                    .map(|(position, engine)| {
+                        // If `docker` is an alias for Podman, the first upload serves both engines.
+                        let present =
+                            if position == 0 { None } else { engine.id_of(self.reference, self.image)? };
+                        present.map_or_else(|| self.load(*engine, stock, &bar), Ok)
+                    })
                     .collect::<anyhow::Result<Vec<String>>>()
                     .with_context(|| format!("cannot push {}", self.reference))
             },
@@ -123,10 +129,6 @@ impl Upload<'_> {
         stock: &Stock,
         progress: &(dyn Fn(u64) + Sync),
     ) -> anyhow::Result<String> {
-        // If `docker` is an alias for Podman, the first upload serves both engines.
-        if let Some(id) = engine.id_of(self.reference, self.image)? {
-            return Ok(id);
-        }
         let id = engine.load(&self.archive, self.reference, self.image, progress)?;
         // containerd may accept an image whose blobs have been pruned since they were listed.
         if self.is_partial()
