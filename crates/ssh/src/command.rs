@@ -11,8 +11,9 @@ use rustix::event::PollFlags;
 use ssh2::{Channel, ErrorCode};
 
 use super::channel::{
-    CHUNK_BYTES, NonBlockingGuard, directions, exit_code, granted, or_lost, ready, still_runs, wait,
+    CHUNK_BYTES, Lost, NonBlockingGuard, directions, exit_code, granted, or_lost, ready, still_runs, wait,
 };
+use super::confirmation::{self, Confirmation};
 use super::input::Input;
 use super::output::{check_output_size, timed_out};
 use super::{Answer, Connection};
@@ -24,6 +25,8 @@ const REFUSED_MAX: Duration = Duration::from_secs(5);
 /// Delay before a refused channel is retried.
 const REFUSED_WAIT: Duration = Duration::from_millis(20);
 const RUNNER_INPUT_BYTES_MAX: usize = 1 << 20;
+const CLOSED_ADVICE: &str = "sshd has closed the session, and the command may still be running. If `ChannelTimeout` is set in the \
+                             machine's sshd_config, raise it";
 
 /// An output stream of a remote program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,7 +85,7 @@ impl Connection {
         limit: Option<Duration>,
         sink: &mut dyn FnMut(Stream, &[u8]) -> anyhow::Result<()>,
     ) -> anyhow::Result<i32> {
-        let mut channel = self.start(&command_line(words))?;
+        let mut channel = self.start(&confirmation::of_program(words))?;
         self.pump(&mut channel, Input::of(input), limit, &|| false, sink)
     }
 
@@ -95,7 +98,7 @@ impl Connection {
         command: &str,
         sink: &mut dyn FnMut(Stream, &[u8]) -> anyhow::Result<()>,
     ) -> anyhow::Result<i32> {
-        let mut channel = self.start(command)?;
+        let mut channel = self.start(&confirmation::of_line(command))?;
         self.pump(&mut channel, Input::of(&[]), None, &|| false, sink)
     }
 
@@ -125,7 +128,7 @@ impl Connection {
         is_cancelled: &dyn Fn() -> bool,
         sink: &mut dyn FnMut(Stream, &[u8]) -> anyhow::Result<()>,
     ) -> anyhow::Result<i32> {
-        let mut channel = self.start(command)?;
+        let mut channel = self.start(&confirmation::of_line(command))?;
         self.pump(&mut channel, Input::streamed(header, input), None, is_cancelled, sink)
     }
 
@@ -202,6 +205,7 @@ impl Connection {
         let _paused = self.keepalive.pause();
         let unblocked = NonBlockingGuard::new(&self.session);
         let mut buffer = vec![0; CHUNK_BYTES];
+        let mut confirmation = Confirmation::default();
         loop {
             let mut moved = false;
             for from in [Stream::Stdout, Stream::Stderr] {
@@ -210,7 +214,10 @@ impl Connection {
                     && count > 0
                 {
                     moved = true;
-                    sink(from, &buffer[..count])?;
+                    match from {
+                        Stream::Stdout => sink(from, &buffer[..count])?,
+                        Stream::Stderr => pass_on(&confirmation.filter(&buffer[..count]), sink)?,
+                    }
                 }
             }
             moved |= input.send(channel)?;
@@ -233,8 +240,16 @@ impl Connection {
             }
         }
         drop(unblocked);
-        exit_code(channel)
+        pass_on(&confirmation.release(), sink)?;
+        match exit_code(channel)? {
+            0 if !confirmation.has_arrived() => Err(Lost).hint(CLOSED_ADVICE),
+            code => Ok(code),
+        }
     }
+}
+
+fn pass_on(stderr: &[u8], sink: &mut dyn FnMut(Stream, &[u8]) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    if stderr.is_empty() { Ok(()) } else { sink(Stream::Stderr, stderr) }
 }
 
 #[cfg(test)]

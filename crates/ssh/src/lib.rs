@@ -15,6 +15,7 @@ mod agent_api;
 mod channel;
 mod command;
 mod config;
+mod confirmation;
 mod connection;
 mod host_key;
 mod identity;
