@@ -260,6 +260,17 @@ impl<'a> Images<'a> {
                 Completion::Succeeded => {
                     let inspection =
                         machine.inspect_image(&source).context("the image has disappeared after the pull")?;
+                    // Docker pulls an image that exists for only one platform, whichever was requested.
+                    if let Some(platform) = self.platform(name).filter(|one| !is_for(&inspection, Some(one)))
+                    {
+                        let found = inspection.architecture.unwrap_or_default();
+                        return Err(fault(
+                            format!(
+                                "{name} asks for the platform {platform}, but {node} has got {source} for {found}"
+                            ),
+                            "remove `platform`, or choose an image for that platform",
+                        ));
+                    }
                     return Ok(Image { login, ..Image::on_machine(&source, &inspection) });
                 }
                 Completion::Failed(cause) => error = cause.to_string(),

@@ -72,6 +72,15 @@ fn build_is_for_the_architecture_of_the_machines() {
 }
 
 #[test]
+fn image_that_lacks_the_requested_platform_is_refused() {
+    let cluster = TestCluster::new();
+    let deploy =
+        |platform| cluster.run(&Command::Deploy(json!({"web": {"image": "web:1", "platform": platform}})));
+    deploy("linux/arm64").assert_failure().assert_prints("has got web:1 for amd64");
+    deploy("linux/amd64").assert_success();
+}
+
+#[test]
 fn unreachable_machine_is_not_taken_for_one_that_lacks_a_path() {
     let cluster = TestCluster::new();
     cluster.put_data("host-1", "/srv/media");

@@ -156,7 +156,8 @@ impl Host for MemoryHost<'_> {
             ensure!(world.machines[self.node].images.contains(reference), "no such image");
             let repository = reference.split([':', '@']).next().unwrap();
             let digest = format!("{repository}@sha256:{}", short_digest(reference, 64));
-            Ok(Inspection { repo_digests: Some(vec![digest]), ..Inspection::default() })
+            let architecture = Some("amd64".to_owned());
+            Ok(Inspection { repo_digests: Some(vec![digest]), architecture, ..Inspection::default() })
         })
     }
 
