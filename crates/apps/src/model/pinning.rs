@@ -177,16 +177,22 @@ impl Group {
         }
         for name in &witnesses {
             let (node, Some(problem)) = (&pins[*name].node, &pins[*name].problem) else { continue };
+            let has_backup = |name: &UnitName<'_>| {
+                let mut replicas = snapshot.replicas(name.application);
+                replicas
+                    .any(|(other, description)| other.service == name.service && description.backup.is_some())
+            };
             let last_resort = match UnitName::parse(name) {
+                Some(name) if has_backup(&name) => {
+                    format!("run `corediscover app -p {} restore {}`", name.application, name.service)
+                }
                 Some(name) => format!(
-                    "`corediscover app -p {} move --without-data {} HOST`",
+                    "or restored elsewhere, run `corediscover app -p {} move --without-data {} HOST`",
                     name.application, name.service
                 ),
-                None => format!("`corediscover fleet unpin {name}`"),
+                None => format!("or restored elsewhere, run `corediscover fleet unpin {name}`"),
             };
-            let fix = format!(
-                "bring the machine back. If the data is lost, or restored elsewhere, run {last_resort}"
-            );
+            let fix = format!("bring the machine back. If the data is lost, {last_resort}");
             return Err(self.problem(format!("its data is on {node}, but {problem}"), fix));
         }
         let nodes: BTreeSet<&str> = witnesses.iter().map(|name| pins[*name].node.as_str()).collect();

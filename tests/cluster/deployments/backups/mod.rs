@@ -123,6 +123,7 @@ fn database_is_restored_elsewhere_after_its_machine_is_cut_off_or_destroyed() {
     second.power_off();
     webhook.wait_for(&format!("started the data of shop/db is lost with {}", second.name));
     assert_has(&project.run("corediscover app ps 2>&1"), "app -p shop restore db`");
+    assert_has(&project.refusal("corediscover deploy"), "app -p shop restore db`");
     assert!(
         webhook.events().iter().all(|event| !event.contains("fleet unpin")),
         "that would start an empty database"
