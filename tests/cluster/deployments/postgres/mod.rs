@@ -70,6 +70,7 @@ fn scenario(machines: &[Machine; 1]) {
     shop.stop_docker();
     shop.restart_docker_with_live_restore();
     shop.reboot();
+    shop.add_a_backup();
 }
 
 impl Shop<'_> {
@@ -132,6 +133,13 @@ impl Shop<'_> {
         assert_has(&self.project.deploy(&compose("db")), "keeps its container");
         self.check("the deployment with the new release");
         self.print_memory("this release");
+    }
+
+    /// No command has yet switched the upgraded cluster to the protocol that backups need.
+    fn add_a_backup(&self) {
+        let name = self.in_volume.service;
+        self.project.deploy(&compose(name).replace("['data:/data']", "['data:/data'], x-backup: true"));
+        self.project.run(&format!("corediscover app backup {name}"));
     }
 
     fn prune_during_a_crash_loop(&mut self) {

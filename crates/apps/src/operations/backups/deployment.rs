@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use anyhow::Context as _;
 use corediscover_catalog::acl::{Level, SECURITY_PATH, SecurityStatus};
 use corediscover_catalog::schedule::inventory::VOLUME_BACKUPS;
 use corediscover_catalog::schedule::messages::Health;
 use corediscover_catalog::schedule::rows::{Phase, SignedUnit};
-use corediscover_catalog::volume_backups::{Policy, UNIT};
-use corediscover_host::hint::fault;
+use corediscover_catalog::volume_backups::{Policy, SetChange, SetName, UNIT};
+use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_scheduler::operations::sealing::Sealer;
 use corediscover_volumes::model::{INSTALL_RESTIC, PROGRAM_DIRECTORIES, unit};
 
@@ -84,19 +85,37 @@ fn note_unprotected(checked: &Checked, reporter: &mut Reporter<'_>) {
     }
 }
 
+/// After an upgrade, the table of backups is empty until a write switches the cluster's protocol, and the machines do not
+/// write to it until it lists them. A request for a set that does not exist ends that wait, and changes nothing else.
+fn switch_protocol(remote: &Remote<'_>) -> anyhow::Result<()> {
+    if !remote.backups()?.available.is_empty() {
+        return Ok(());
+    }
+    let absent = SetName::of_replica("app", "none", u32::MAX).context("the name of a set is invalid")?;
+    let result = remote.change_backups(&absent, SetChange::Request);
+    result
+        .map(drop)
+        .context("x-backup: cannot switch the cluster to the protocol that backups need")
+        .hint(UPGRADE)
+}
+
 /// Submits the unit that takes and holds the backups, unless the machines already run it.
 pub(in crate::operations) fn start_service(
     remote: &Remote<'_>,
     checked: &Checked,
     reporter: &mut Reporter<'_>,
 ) -> anyhow::Result<()> {
+    if policies(checked).next().is_none() {
+        return Ok(());
+    }
+    switch_protocol(remote)?;
     let (snapshot, text) = (&checked.snapshot, unit::text());
     let is_running = snapshot.files.get(UNIT).is_some_and(|file| file.text == text)
         && snapshot.overview.units.get(UNIT).is_some_and(|view| {
             view.desired == Phase::Launched
                 && view.copies.values().all(|copy| copy.state.health != Health::Refused)
         });
-    if is_running || policies(checked).next().is_none() {
+    if is_running {
         return Ok(());
     }
     let unit = SignedUnit { name: UNIT.to_owned(), text, ..SignedUnit::default() };
