@@ -313,19 +313,15 @@ impl Machine {
 
     /// Prints unit states and logs, to help diagnose a failure.
     fn print_diagnostics(&self) {
+        let journal = |units| {
+            ["journalctl", "--no-pager", "-o", "short-monotonic", "-u", units, "-n", JOURNAL_LINES_SHOWN]
+        };
         for words in [
             &["systemctl", "--failed", "--no-legend"][..],
             &["systemctl", "--no-pager", "status", "corediscover-*"],
-            &[
-                "journalctl",
-                "--no-pager",
-                "-o",
-                "short-monotonic",
-                "-u",
-                "corediscover-*",
-                "-n",
-                JOURNAL_LINES_SHOWN,
-            ],
+            &journal("corediscover-*"),
+            &journal("app.*"),
+            &journal("docker.service"),
         ] {
             let output = self.try_run(words);
             let text = String::from_utf8_lossy(&output.stdout).into_owned();

@@ -66,7 +66,8 @@ fn application_is_operated_from_a_workstation_that_reaches_one_machine() {
 
 /// From here on, the second machine allows only one SSH session, which the runner has to give up for an upload.
 fn update_sends_one_layer(project: &Project, machines: &[Machine]) {
-    machines[1].shell("echo 'MaxSessions 1' >/etc/ssh/sshd_config.d/sessions.conf && systemctl reload ssh");
+    // Unlike `reload`, `restart` returns only when sshd listens again.
+    machines[1].shell("echo 'MaxSessions 1' >/etc/ssh/sshd_config.d/sessions.conf && systemctl restart ssh");
     let output = project.run(&format!("echo 1.1 >web/version; {DEPLOY} 2>&1"));
     assert_eq!(output.matches(" KiB; it had 2 of 3 layers)").count(), machines.len(), "{output}");
     assert_eq!(project.run("corediscover app exec web cat /etc/version").trim(), "1.1");

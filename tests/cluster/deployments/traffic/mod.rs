@@ -204,9 +204,11 @@ impl Shop<'_> {
     fn restart_and_drain_api(&self, orders: &Orders) {
         self.project.run("corediscover app restart api");
         orders.assert_none_failed("the restart of api");
-        let drained = &self.machines[0].name;
+        // The replica moves to the machine of nginx. It must be the one that scaling removes, because the other's machine is killed.
+        let replicas = self.project.replicas("api");
+        let drained = replicas[1]["machine"].as_str().unwrap();
         self.project.run(&format!("fleetctl drain {drained}"));
-        self.project.until("api", |row| row["state"] == "healthy" && row["machine"] != *drained);
+        self.project.until("api", |row| row["state"] == "healthy" && row["machine"] != drained);
         orders.assert_none_failed("the drain");
         self.project.run(&format!("fleetctl undrain {drained}"));
     }
