@@ -24,6 +24,10 @@ pub(super) fn boot<const COUNT: usize>(network: &Network, numbers: [u8; COUNT]) 
         machine.shell("systemctl stop docker.socket docker.service containerd.service");
         // The machine's root file system is an overlay, which cannot hold the layers of another one.
         add_disk(machine, "/var/lib/containerd");
+        machine.write(
+            "/etc/systemd/system/containerd.service.d/disk.conf",
+            b"[Unit]\nRequiresMountsFor=/var/lib/containerd\n",
+        );
         configure_docker(machine, "features", json!({"containerd-snapshotter": true}));
         machine.shell("systemctl start containerd.service docker.socket docker.service");
         let engine = machine.run(&["docker", "info", "--format", "{{.ServerVersion}} {{.DriverStatus}}"]);
