@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -35,7 +36,8 @@ impl Agent {
         command.env("SSH_ASKPASS", program).env("SSH_ASKPASS_REQUIRE", "force");
         command.arg("-D").arg("-a").arg(dir.path().join("socket")).stdout(Stdio::null());
         let agent = Self { _process: Running::start("ssh-agent", &mut command), dir };
-        eventually(TIMEOUT, "ssh-agent listens", || agent.socket().exists().then_some(()));
+        // The socket exists a moment before the agent listens on it.
+        eventually(TIMEOUT, "ssh-agent listens", || UnixStream::connect(agent.socket()).ok().map(drop));
         agent
     }
 
