@@ -440,10 +440,11 @@ BENCH_PARTS := $(filter-out --% $(addsuffix %,0 1 2 3 4 5 6 7 8 9),$(ARGS))
 BENCH_CONSUL := $(if $(CONSUL),,$(if $(filter consul,$(or $(BENCH_PARTS),consul)),$(CONSUL_INSTALLED)))
 BENCH_NETWORK := $(if $(filter network,$(or $(BENCH_PARTS),network)),bench-network-tools)
 BENCH_APPS := $(if $(filter apps,$(or $(BENCH_PARTS),apps)),node-image)
+BENCH_CONTAINERS := $(if $(filter containers,$(or $(BENCH_PARTS),containers)),image)
 
 # Prints the tables for docs/benchmarks.md, which takes about 40 minutes. ARGS='--seconds 1 dns kv' runs a shorter subset.
 # ARGS=scale and ARGS=churn run the two parts that take much memory or time.
-bench: bench-tools $(BENCH_CONSUL) $(BENCH_NETWORK) $(BENCH_APPS) release
+bench: bench-tools $(BENCH_CONSUL) $(BENCH_NETWORK) $(BENCH_APPS) $(BENCH_CONTAINERS) release
 	$(STATIC_BUILD) --features bench --bin corediscover-bench
 	cmp --silent $(BUILT)/corediscover-bench $(RELEASE)-bench || install $(BUILT)/corediscover-bench $(RELEASE)-bench
 	COREDISCOVER_CONSUL='$(or $(CONSUL),target/consul/bin/consul)' \
