@@ -8,6 +8,8 @@ use corediscover_catalog::schedule::{AGENT_ADDRESS_FILE, WATCHDOG};
 use corediscover_host::console::EXIT_SUCCESS;
 use corediscover_host::files::{MODE_PUBLIC, read_text, write_atomic};
 use corediscover_host::hint::{causes, fault};
+use corediscover_host::runtime::block_on_this_thread;
+use corediscover_host::signals;
 use corediscover_provision::model::in_force::VARIABLE;
 use corediscover_scheduler::model::guard::GuardedStores;
 use corediscover_scheduler::operations::transport::{AgentTransport, Request, Transport as _};
@@ -91,9 +93,12 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             let request = serde_json::from_slice(&source::standard_input().map_err(anyhow::Error::msg)?)?;
             output.data(&serde_json::to_string(&guard::serve(&request)?)?).map(|()| EXIT_SUCCESS)
         }
-        Command::HoldVolumes => loop {
-            std::thread::park();
-        },
+        // The first process of a container ignores a SIGTERM that it does not handle. With Docker's `live-restore`, systemd
+        // sends that signal at shutdown, and would wait for 90 seconds.
+        Command::HoldVolumes => block_on_this_thread(async {
+            signals::stop_request(|| ())?.await;
+            Ok(EXIT_SUCCESS)
+        }),
         Command::Request(connection) => {
             let request: Request =
                 serde_json::from_slice(&source::standard_input().map_err(anyhow::Error::msg)?)?;

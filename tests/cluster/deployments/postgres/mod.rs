@@ -4,8 +4,8 @@ pub(super) mod database;
 
 use self::database::{Database, IMAGE, import_image};
 use super::project::{
-    Project, WAITS_FOR_DATA, add_disk, configure_docker, inspect, prune_without, restart_docker, until_held,
-    until_reported, workloads,
+    Project, VOLUME_HOLDER, WAITS_FOR_DATA, add_disk, configure_docker, inspect, prune_without,
+    restart_docker, until_held, until_reported, workloads,
 };
 use super::{assert_has, boot, image_store, main_pid};
 use crate::host::Host as _;
@@ -69,6 +69,7 @@ fn scenario(machines: &[Machine; 1]) {
     shop.restart_docker_without_live_restore();
     shop.stop_docker();
     shop.restart_docker_with_live_restore();
+    shop.terminate_the_volume_holder();
     shop.reboot();
     shop.add_a_backup();
 }
@@ -233,6 +234,14 @@ impl Shop<'_> {
         restart_docker(self.machine);
         self.check("a restart of Docker with live-restore");
         assert_eq!(self.inspect("State.Pid"), processes);
+    }
+
+    /// With `live-restore`, systemd stops containers with SIGTERM at shutdown, and waits for each.
+    fn terminate_the_volume_holder(&self) {
+        let process = inspect(self.machine, VOLUME_HOLDER, "State.Pid");
+        self.machine.shell(&format!("kill -TERM {process}"));
+        self.machine.shell_until(&format!("! test -e /proc/{process}"), &|_| true);
+        until_held(self.machine, VOLUME);
     }
 
     fn reboot(&mut self) {
