@@ -16,7 +16,7 @@ use crate::model::one_line;
 pub const NOTICE_START: &str = "the proxy is public: ";
 /// The tag that excludes an instance from the proxy.
 const NO_PROXY: &str = "no-proxy";
-/// The number of services that a notice names.
+/// The number of services, and of ports, that a notice names.
 const NAMES_MAX: usize = 20;
 
 /// The command line of a proxy's unit.
@@ -62,11 +62,22 @@ impl ProxyCommand {
 
     /// Says that `subject` is public, and how to stop that. Returns `None` if the proxy listens only on loopback.
     pub fn notice(&self, subject: &str) -> Option<String> {
+        self.notice_for_ports(&[self.http_port()], subject)
+    }
+
+    fn http_port(&self) -> &str {
+        self.values("--http-port").last().unwrap_or("80")
+    }
+
+    fn notice_for_ports(&self, ports: &[&str], subject: &str) -> Option<String> {
         let addresses: Vec<&str> = self.values("--bind").flat_map(|list| list.split(',')).collect();
         if !addresses.is_empty() && addresses.into_iter().all(is_loopback) {
             return None;
         }
-        let port = self.values("--http-port").last().unwrap_or("80");
+        let ports = match ports {
+            [port] => format!("port {port}"),
+            _ => format!("ports {}", abridged(ports)),
+        };
         let remedy = match self.only_tag() {
             Some(tag) => format!("remove its tag `{tag}`"),
             None if self.only_routes => "remove its `ports:`, `x-routes:` or `urlprefix-` tags".to_owned(),
@@ -76,7 +87,7 @@ impl ProxyCommand {
             ),
         };
         Some(one_line(&format!(
-            "{NOTICE_START}anyone who can connect to its port {port} can reach {subject}, without a token. To keep a \
+            "{NOTICE_START}anyone who can connect to its {ports} can reach {subject}, without a token. To keep a \
              service private, {remedy}"
         )))
     }
@@ -101,16 +112,17 @@ impl ProxyCommand {
                 && !(self.only_routes && is_by_name)
                 && !strings(&route["Options"]).any(|option| option.starts_with("allow="))
         });
-        let names: BTreeSet<&str> = open.flat_map(|route| strings(&route["Services"])).collect();
-        let shown =
-            names.iter().take(NAMES_MAX).map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ");
-        match names.len() {
-            0 => None,
-            1..=NAMES_MAX => self.notice(&shown),
-            count => {
-                self.notice(&format!("{shown} and {} more (see Routes in the web UI)", count - NAMES_MAX))
-            }
+        let (mut names, mut ports) = (BTreeSet::new(), BTreeSet::new());
+        for route in open {
+            names.extend(strings(&route["Services"]).map(|name| format!("`{name}`")));
+            let tcp_route = route["Match"].as_str().filter(|_| route["Protocol"] == "tcp");
+            ports.insert(tcp_route.map_or_else(|| self.http_port(), |port| port.trim_start_matches(':')));
         }
+        if names.is_empty() {
+            return None;
+        }
+        let names: Vec<&str> = names.iter().map(String::as_str).collect();
+        self.notice_for_ports(&Vec::from_iter(ports), &abridged(&names))
     }
 
     /// Whether the proxy would serve a port of this unit. Only the unit's text is known, so the settings in images,
@@ -131,6 +143,16 @@ impl ProxyCommand {
                 && (!self.only_routes || text.contains("urlprefix-"))
                 && self.only_tag().is_none_or(|tag| text.contains(tag))
         })
+    }
+}
+
+/// Lists the first [`NAMES_MAX`] items, and counts the others.
+fn abridged(items: &[&str]) -> String {
+    match items.split_at_checked(NAMES_MAX) {
+        Some((shown, others @ [_, ..])) => {
+            format!("{} and {} more (see Routes in the web UI)", shown.join(", "), others.len())
+        }
+        _ => items.join(", "),
     }
 }
 
@@ -199,5 +221,14 @@ mod tests {
             "{notice}"
         );
         assert_eq!(proxy("--bind 127.0.0.1,::1").notice_for_routes(&report), None);
+    }
+
+    #[test]
+    fn the_notice_names_the_ports_of_tcp_routes() {
+        let db = json!({ "Match": ":5432", "Protocol": "tcp", "Services": ["db"], "Closed": false });
+        let web = json!({ "Match": "shop.test/", "Protocol": "http", "Services": ["web"], "Closed": false });
+        let notice = |routes| proxy("").notice_for_routes(&json!({ "Routes": routes })).unwrap();
+        assert!(notice(json!([db])).contains("its port 5432 can reach `db`, without"));
+        assert!(notice(json!([db, web])).contains("its ports 5432, 80 can reach `db`, `web`, without"));
     }
 }
