@@ -124,7 +124,8 @@ impl Check<'_> {
         if self.is_lost(unit, node) {
             let fix = on_workstation(name, if newest.is_some() { "restore" } else { "backups" });
             let cause = format!("bring that machine or its disk back, or restore a backup; {age}");
-            return Some(Alarm { message: format!("the data of {name} is lost with {node}"), cause, fix });
+            let message = format!("the data of {name} on {node} is unavailable");
+            return Some(Alarm { message, cause, fix });
         }
         if self.schedule.units.get(UNIT).is_none_or(|unit| unit.desired != Phase::Launched) {
             let fix = "corediscover deploy # on your workstation".to_owned();

@@ -167,7 +167,8 @@ fn failed_overdue_and_lost_backups_raise_alarms() {
     }
     let lost = cluster.alarms(1001).remove(0);
     assert!(
-        lost.starts_with("the data of shop/db is lost with m1") && lost.ends_with("no backup can be reached"),
+        lost.starts_with("the data of shop/db on m1 is unavailable")
+            && lost.ends_with("no backup can be reached"),
         "{lost}"
     );
 }

@@ -99,7 +99,7 @@ fn database_is_restored_elsewhere_after_its_machine_is_cut_off_or_destroyed() {
 
     set_cut_off(first, &survivors, true);
     assert_has(
-        &webhook.wait_for(&format!("started the data of shop/db is lost with {}", first.name)),
+        &webhook.wait_for(&format!("started the data of shop/db on {} is unavailable", first.name)),
         "newest backup",
     );
     let [restore] = manual::lines("Restoring after the loss of a machine");
@@ -121,7 +121,7 @@ fn database_is_restored_elsewhere_after_its_machine_is_cut_off_or_destroyed() {
         acknowledged
     });
     second.power_off();
-    webhook.wait_for(&format!("started the data of shop/db is lost with {}", second.name));
+    webhook.wait_for(&format!("started the data of shop/db on {} is unavailable", second.name));
     assert_has(&project.run("corediscover app ps 2>&1"), "app -p shop restore db`");
     assert_has(&project.refusal("corediscover deploy"), "app -p shop restore db`");
     assert!(
