@@ -150,7 +150,7 @@ impl Bucket {
         self.write(name, content, &md5).await
     }
 
-    /// Finds out by a listing how the URL has to be read, as [`Self::list`] does.
+    /// Finds out by a listing how the URL has to be read, as `list` does.
     pub async fn locate(&self) -> anyhow::Result<Location> {
         let Self { signer, prefix, .. } = self;
         let (region, base) = (signer.region().to_owned(), signer.base_url());

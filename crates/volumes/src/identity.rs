@@ -22,7 +22,7 @@ pub(crate) fn read() -> anyhow::Result<Identity> {
     Identity::read(&file(), &file()).context("the backup service of this machine does not run")
 }
 
-/// Creates the [`file`], and returns the certificate.
+/// Creates the [`file()`], and returns the certificate.
 pub(crate) fn create(address: IpAddr) -> anyhow::Result<String> {
     let (certificate, key) = generate(address).context("cannot generate a certificate")?;
     write_atomic(&file(), format!("{certificate}{key}").as_bytes(), MODE_PRIVATE)?;

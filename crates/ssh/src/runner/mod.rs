@@ -3,7 +3,7 @@
 //! A session costs three round trips, a login shell and sudo. The *runner* is a corediscover process that the workstation
 //! starts once, and that then runs one program for each request on its standard input, in one round trip.
 //!
-//! The runner first prints [`GREETING`]. Each request and each response is one line of JSON, followed by the bytes that the
+//! The runner first prints `GREETING`. Each request and each response is one line of JSON, followed by the bytes that the
 //! line counts. This protocol is exchanged between releases, so an incompatible change needs a new command.
 
 mod client;
