@@ -111,7 +111,7 @@ fn database_is_restored_elsewhere_after_its_machine_is_cut_off_or_destroyed() {
     set_cut_off(first, &survivors, false);
     returned_machine_keeps_its_copy_stopped(first, bank);
     assert_eq!(Bank(first).audit(acknowledged), acknowledged);
-    webhook.wait_for("resolved the data of shop/db is lost");
+    webhook.wait_for(&format!("resolved the data of shop/db on {} is unavailable", first.name));
 
     let second = project.home("db", &machines);
     let (survivors, bank) = (others(&machines, second), Bank(first));
