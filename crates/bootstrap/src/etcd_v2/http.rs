@@ -297,11 +297,10 @@ fn tls_config(tls: Option<&Tls>) -> Result<rustls::ClientConfig> {
     if tls.is_some() && roots.is_empty() {
         return Err(fault("the etcd CA file contains no certificate", "specify a PEM file with --etcd-ca"));
     }
-    let builder =
-        rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .with_safe_default_protocol_versions()
-            .context("cannot prepare TLS for etcd")?
-            .with_root_certificates(roots);
+    let builder = rustls::ClientConfig::builder_with_provider(corediscover_host::tls::provider())
+        .with_safe_default_protocol_versions()
+        .context("cannot prepare TLS for etcd")?
+        .with_root_certificates(roots);
     let Some((certificate, key)) = tls.and_then(|tls| tls.identity.as_ref()) else {
         return Ok(builder.with_no_client_auth());
     };

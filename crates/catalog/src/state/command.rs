@@ -97,8 +97,7 @@ impl Command {
 
     /// The protocol version that an agent must support to apply the command.
     pub fn protocol(&self) -> u32 {
-        // Rust 1.95 miscompiles the recursive form, `inner.protocol().max(CONSTANT)`: optimised callers assume that
-        // every result is at least that constant. CONTRIBUTING.md describes the bug.
+        // A loop, because optimisers have miscompiled the recursive form (see "The compiler" in CONTRIBUTING.md).
         let (mut command, mut lowest) = (self, protocol::FIRST);
         loop {
             (command, lowest) = match command {

@@ -35,7 +35,12 @@ pub use self::server::{Requirements, SharedServerConfig, cipher_suite, server};
 /// The first byte that a TLS client sends: the content type of a handshake record.
 pub const HANDSHAKE_RECORD: u8 = 22;
 
-fn provider() -> Arc<CryptoProvider> {
+/// The cryptography of all TLS connections.
+#[expect(
+    deprecated,
+    reason = "ring lacks post-quantum key exchange, but certificates and ACME use it too, so one library serves all"
+)]
+pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 

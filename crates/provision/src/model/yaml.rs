@@ -178,13 +178,11 @@ pub(super) fn parse(text: &str) -> Result<Option<Node>, Fault> {
         let node = |kind| Node { line, column, kind };
         let is_flow = |style| style == StructureStyle::Flow;
         let done = match event {
-            Event::Scalar(text, style, _, tag) => {
+            Event::Scalar { value: text, style, tag, .. } => {
                 let style = match style {
-                    ScalarStyle::Plain if tag.is_none() => Style::Plain,
-                    ScalarStyle::Plain | ScalarStyle::SingleQuoted | ScalarStyle::DoubleQuoted => {
-                        Style::Quoted
-                    }
-                    ScalarStyle::Literal | ScalarStyle::Folded => Style::Block,
+                    ScalarStyle::Plain { .. } if tag.is_none() => Style::Plain,
+                    ScalarStyle::Literal { .. } | ScalarStyle::Folded { .. } => Style::Block,
+                    _ => Style::Quoted,
                 };
                 // The parser reports the first content line of a block, but we need the line with the `|` or
                 // `>`.
@@ -195,8 +193,8 @@ pub(super) fn parse(text: &str) -> Result<Option<Node>, Fault> {
                 };
                 Node { line, column, kind: Kind::Scalar { text: text.into_owned(), style } }
             }
-            Event::Alias(_) => node(Kind::Alias),
-            Event::SequenceStart(style, ..) => {
+            Event::Alias { .. } => node(Kind::Alias),
+            Event::SequenceStart { style, .. } => {
                 open.push(OpenCollection {
                     node: node(Kind::List { items: Vec::new(), flow: is_flow(style) }),
                     key: None,
@@ -204,7 +202,7 @@ pub(super) fn parse(text: &str) -> Result<Option<Node>, Fault> {
                 OpenCollection::limit(&open)?;
                 continue;
             }
-            Event::MappingStart(style, ..) => {
+            Event::MappingStart { style, .. } => {
                 open.push(OpenCollection {
                     node: node(Kind::Map { entries: Vec::new(), flow: is_flow(style) }),
                     key: None,
@@ -212,11 +210,11 @@ pub(super) fn parse(text: &str) -> Result<Option<Node>, Fault> {
                 OpenCollection::limit(&open)?;
                 continue;
             }
-            Event::SequenceEnd | Event::MappingEnd => match open.pop() {
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => match open.pop() {
                 Some(ended) => ended.node,
                 None => continue,
             },
-            Event::DocumentEnd => break,
+            Event::DocumentEnd { .. } => break,
             _ => continue,
         };
         let Some(outer) = open.last_mut() else {
@@ -251,7 +249,7 @@ impl OpenCollection {
 /// The line where a second document starts. [`parse`] does not read it.
 pub(super) fn second_document(text: &str) -> Option<usize> {
     let events = Parser::new_from_str(text).map_while(Result::ok);
-    let mut starts = events.filter(|(event, _)| matches!(event, Event::DocumentStart(..)));
+    let mut starts = events.filter(|(event, _)| matches!(event, Event::DocumentStart { .. }));
     starts.nth(1).map(|(_, span)| span.start.line().max(1))
 }
 

@@ -11,14 +11,12 @@ use corediscover_base::protocol;
 use corediscover_catalog::state::tables::coordinates::vivaldi::{Coordinate, Estimator};
 use corediscover_catalog::state::{Catalog, Command, Depth};
 use corediscover_election::{BirthReply, BirthRequest};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest,
-    VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, VoteResponse};
 
 pub use super::log::fuzz::{seeds as log_seeds, segment as log_segment};
 use super::network::SnapshotPiece;
 use super::types::TypeConfig;
+use super::wire::{AppendAnswer, VoteQuestion};
 use crate::rpc::Hello;
 use crate::rpc::messages::{
     FollowEvent, FollowQuestion, KvReadAnswer, KvReadQuestion, OrderAnswer, PromiseAnswer, PromiseQuestion,
@@ -29,8 +27,8 @@ use crate::rpc::messages::{
 pub fn messages(bytes: &[u8]) {
     drop(decode::<Hello>(bytes));
     drop(decode::<AppendEntriesRequest<TypeConfig>>(bytes));
-    drop(decode::<AppendEntriesResponse<TypeConfig>>(bytes));
-    drop(decode::<VoteRequest<TypeConfig>>(bytes));
+    drop(decode::<AppendAnswer>(bytes));
+    drop(decode::<VoteQuestion>(bytes));
     drop(decode::<VoteResponse<TypeConfig>>(bytes));
     drop(decode::<TransferLeaderRequest<TypeConfig>>(bytes));
     drop(decode::<SnapshotPiece>(bytes));
@@ -141,7 +139,7 @@ pub fn message_seeds() -> Vec<Vec<u8>> {
     let query = KvQuery::Get { key: "a".to_owned() };
     seeds.extend([
         encode(&append).unwrap(),
-        encode(&VoteRequest::<TypeConfig>::new(vote, log_id)).unwrap(),
+        encode(&VoteQuestion { vote, last_log_id: log_id, leadership_transfer: false }).unwrap(),
         encode(&ReadIndexQuestion { mode: ReadMode::Consistent }).unwrap(),
         encode(&ReadIndexAnswer::Ok(ReadIndex { index: 1, discovery: 2 })).unwrap(),
         encode(&KvReadQuestion { query: query.clone(), mode: ReadMode::Default, blocking: None }).unwrap(),

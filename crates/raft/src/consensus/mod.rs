@@ -45,6 +45,7 @@ mod tests;
 mod timing;
 mod to_leader;
 mod types;
+mod wire;
 mod write;
 
 pub use self::directory::{FOLDER, owner_of, refuse_copy};

@@ -18,8 +18,8 @@ use openraft::RaftNetworkV2;
 use openraft::error::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
@@ -28,6 +28,7 @@ use tokio::sync::{Notify, watch};
 
 use super::commit_notices;
 use super::types::{NodeId, Peer, SnapshotMeta, TypeConfig, Vote};
+use super::wire::{AppendAnswer, Sent, VoteQuestion};
 use crate::rpc::{Channel, Identity, Method, RpcError};
 
 /// Timeout for the response to `AppendEntries`, which the follower sends after its fdatasync. On timeout the
@@ -231,7 +232,7 @@ pub(super) struct SnapshotPiece {
 /// The response to a piece: `None` until the last one.
 pub(super) type SnapshotReply = Option<SnapshotResponse<TypeConfig>>;
 
-type AppendResults<'s> = BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
+type AppendResults<'s> = BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>;
 
 impl Network {
     /// The channel to the current address of the server.
@@ -276,8 +277,12 @@ impl RaftNetworkV2<TypeConfig> for Network {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.send_request(Method::RaftAppend, &rpc, APPEND_WAIT).await
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        let sent = Sent { previous: rpc.prev_log_id, last: rpc.last_log_id() };
+        let answer: AppendAnswer = self.send_request(Method::RaftAppend, &rpc, APPEND_WAIT).await?;
+        let impossible =
+            || NetworkError::from_string("the follower reports a conflict at the start of the log");
+        answer.into_result(sent).ok_or_else(|| RPCError::Network(impossible()))
     }
 
     fn stream_append<S>(
@@ -297,7 +302,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.send_request(Method::RaftVote, &rpc, option.soft_ttl()).await
+        self.send_request(Method::RaftVote, &VoteQuestion::from(rpc), option.soft_ttl()).await
     }
 
     async fn pre_vote(
@@ -305,7 +310,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.send_request(Method::RaftPreVote, &rpc, option.soft_ttl()).await
+        self.send_request(Method::RaftPreVote, &VoteQuestion::from(rpc), option.soft_ttl()).await
     }
 
     async fn full_snapshot(

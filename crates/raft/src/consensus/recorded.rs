@@ -26,13 +26,12 @@ use corediscover_catalog::state::{
     ServersCommand, Settlement, Status, TableCommand, TxnOp,
 };
 use openraft::EntryPayload;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest, VoteResponse};
 
 use super::network::SnapshotPiece;
 use super::timing::{ELECTION_MAX, ELECTION_MIN, HEARTBEAT, HEARTBEAT_QUIET, raft_config};
 use super::types::{LogId, TypeConfig, Vote};
+use super::wire::{AppendAnswer, VoteQuestion};
 use crate::rpc::enrollment::Enrollment;
 use crate::rpc::fixtures::recorded_by;
 use crate::rpc::recorded::{CLUSTER, M2, M5, assert_extended, assert_value, value};
@@ -64,13 +63,13 @@ fn entries_are_sent_in_the_format_of_the_first_release() {
     assert_eq!((entry.log_id, names), (log_id(3, 28_609), vec!["m2", "m3", "m6", "m1", "m4"]));
     assert_eq!(membership.voter_ids().count(), 5);
 
-    assert_value("rpc/raft-append.answer", &AppendEntriesResponse::<TypeConfig>::Success);
+    assert_value("rpc/raft-append.answer", &AppendAnswer::Success);
 }
 
 #[test]
 fn votes_and_transfers_are_sent_in_the_format_of_the_first_release() {
     let (vote, last) = (Vote::new(1, M2), Some(log_id(0, 0)));
-    assert_value("rpc/raft-vote", &VoteRequest::<TypeConfig>::new(vote, last));
+    assert_value("rpc/raft-vote", &VoteQuestion::from(VoteRequest::new(vote, last)));
     assert_value("rpc/raft-vote.answer", &VoteResponse::<TypeConfig>::new(Vote::new(2, M2), last, true));
     let transfer =
         TransferLeaderRequest::<TypeConfig>::new(Vote::new_committed(2, M2), M1, Some(log_id(2, 22)));

@@ -10,8 +10,9 @@ use corediscover_agent_core::handle::{Order, ServerRead};
 use corediscover_agent_core::large_message::LargeMessage as _;
 use corediscover_base::names::ClusterId;
 use corediscover_catalog::state::KvAnswer;
+use openraft::async_runtime::watch::WatchReceiver as _;
+use openraft::raft::VoteRequest;
 use parking_lot::Mutex;
-use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -19,6 +20,7 @@ use super::follow;
 use super::network::{SnapshotPiece, SnapshotReply};
 use super::state::ServerState;
 use super::types::{Raft, SnapshotMeta, TypeConfig, Vote};
+use super::wire::{AppendAnswer, VoteQuestion};
 use super::write::Write;
 use crate::rpc::messages::{
     FollowQuestion, KvReadAnswer, KvReadQuestion, ReadIndex, ReadIndexAnswer, ReadIndexQuestion,
@@ -52,31 +54,28 @@ impl Service {
             Method::RaftAppend => {
                 let rpc = decode::<openraft::raft::AppendEntriesRequest<TypeConfig>>(&body)?;
                 state.admit_entries(&rpc)?;
-                let arrived = Instant::now();
-                let response = raft(state.timeout_if_stuck(state.raft.append_entries(rpc)).await?)?;
-                if let openraft::raft::AppendEntriesResponse::HigherVote(_) = response {
-                } else {
+                let answer: AppendAnswer =
+                    raft(state.timeout_if_stuck(state.raft.append_entries(rpc)).await?)?.into();
+                if !matches!(answer, AppendAnswer::HigherVote(_)) {
                     *state.contact.lock() = Some(Instant::now());
-                    state.heard_leader(arrived);
                 }
-                encode(&response)
+                encode(&answer)
             }
             Method::RaftVote => {
                 state.admit_vote()?;
                 // Suspend the lease before the candidate learns of the vote.
                 let _no_lease = state.lease.pause();
-                encode(&raft(state.raft.vote(decode(&body)?).await)?)
+                encode(&raft(state.raft.vote(self.vote_request(&body)?).await)?)
             }
             Method::RaftPreVote => {
                 state.admit_vote()?;
-                encode(&raft(state.raft.pre_vote(decode(&body)?).await)?)
+                encode(&raft(state.raft.pre_vote(self.vote_request(&body)?).await)?)
             }
             Method::RaftTransfer => {
                 let request: openraft::raft::TransferLeaderRequest<TypeConfig> = decode(&body)?;
                 if *request.to_node_id() == state.identity.node() {
                     state.admit_lead()?;
                 }
-                state.expect_election();
                 encode(&raft(state.raft.handle_transfer_leader(request).await)?)
             }
             Method::RaftSnapshot => encode(&self.take_piece(decode(&body)?).await?),
@@ -120,6 +119,12 @@ impl Service {
             | Method::FederatedRead
             | Method::FederatedWrite => Err(RemoteError::Unavailable(format!("{:?}", request.method))),
         }
+    }
+
+    fn vote_request(&self, body: &[u8]) -> Result<VoteRequest<TypeConfig>, RemoteError> {
+        // An outdated vote is harmless: it differs from Raft's, so the lease stays in force.
+        let own = self.state.raft.server_metrics().borrow_watched().vote;
+        Ok(decode::<VoteQuestion>(body)?.into_request(own))
     }
 
     /// Assembles the pieces of a snapshot and installs it.
@@ -182,12 +187,13 @@ pub(super) async fn install_snapshot(
         entries: Vec::new(),
         leader_commit: None,
     };
-    raft(follower.append_entries(barrier).await)?;
+    // If the vote is outdated, the installation reports that too.
+    let _answer = raft(follower.append_entries(barrier).await)?;
     let snapshot = openraft::type_config::alias::SnapshotOf::<TypeConfig, Bytes> { meta, snapshot };
     raft(follower.install_full_snapshot(vote, snapshot).await).map(Some)
 }
 
-fn raft<T: Serialize, E: std::fmt::Display>(result: Result<T, E>) -> Result<T, RemoteError> {
+fn raft<T, E: std::fmt::Display>(result: Result<T, E>) -> Result<T, RemoteError> {
     result.map_err(|error| RemoteError::Failed(error.to_string()))
 }
 

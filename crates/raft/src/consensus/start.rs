@@ -56,7 +56,7 @@ impl Server {
         spawner: Spawner,
     ) -> Boxed<'_, anyhow::Result<Self>> {
         boxed(async move {
-            let dir = settings.data.as_ref().map(|data| data.display().to_string()).unwrap_or_default();
+            let dir = settings.data.as_ref().map_or_default(|data| data.display().to_string());
             let (directory, log, store): Data = open_data(&settings, &identity)?;
             let feed = Arc::new(Feed::default());
             let machine = StateMachine::open(store.clone(), Arc::clone(&replica), Arc::clone(&feed))?;
@@ -99,7 +99,6 @@ impl Server {
                     contact: Mutex::new(None),
                     is_cut_off: AtomicBool::new(false),
                     lease: Lease::default(),
-                    heard: watch::channel(None).0,
                     reads_default,
                     reads_consistent,
                     autopilot: Mutex::default(),
@@ -121,7 +120,7 @@ impl Server {
             });
             state.see_leader();
             spawner.start("consensus", Arc::clone(&state).run());
-            spawner.start_short("Raft clock", Arc::clone(&state).manage_ticks());
+            spawner.start_short("Raft clock", Arc::clone(&state).pace_heartbeats());
             router.set_consensus(Service::new(Arc::clone(&state)));
             Ok(Self { state })
         })

@@ -57,9 +57,6 @@ pub(super) struct ServerState {
     /// Whether this server is the leader but has not heard from a majority for a while.
     pub(super) is_cut_off: AtomicBool,
     pub(super) lease: Lease,
-    /// Arrival time of the last message from the leader; `None` while an election is expected. Used by
-    /// `clock.rs`.
-    pub(super) heard: watch::Sender<Option<Instant>>,
     pub(super) reads_default: Barrier,
     pub(super) reads_consistent: Barrier,
     /// Weak, because autopilot holds this server: otherwise both would leak when the machine becomes a client.

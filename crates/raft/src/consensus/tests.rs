@@ -241,7 +241,7 @@ async fn wakes(server: &Server) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_servers_wake_only_for_heartbeats_but_still_fail_over() {
-    // A leader sends 8 heartbeats a second and gets 16 responses; openraft's ticks alone would be 38.
+    // A leader sends 8 heartbeats a second and gets 16 responses.
     const WAKES_MAX: usize = 34;
     let mut cluster = Machines::born(13, 3).await;
     write(cluster.all[0].server(), "before", "1").await;
@@ -366,7 +366,7 @@ async fn restarted_voter_does_not_vote_until_the_leader_lease_expires() {
     let channel =
         Channel::new(cluster.all[voter].peer.address, Some(cluster.all[voter].id), identity, tasks.spawner());
     let vote = super::types::Vote::new(1_000_000, cluster.all[rival].id);
-    let wish = openraft::raft::VoteRequest::<super::types::TypeConfig>::new(vote, None);
+    let wish = super::wire::VoteQuestion { vote, last_log_id: None, leadership_transfer: false };
     let request = encode(&wish).unwrap();
     let deadline = before + WAIT;
     loop {

@@ -10,8 +10,6 @@ use openraft::{Config, SnapshotPolicy};
 /// The leader's heartbeat interval. Three intervals (390 ms) fit into the lease ([`ELECTION_MAX`], 400 ms),
 /// so the lease survives two lost heartbeats in a row. Four (520 ms) fit into the shortest election timeout
 /// (560 ms, see [`ELECTION_MIN`]), so three lost heartbeats cause no election.
-///
-/// While ticks are enabled, openraft ticks five times per interval (`clock.rs`).
 pub(super) const HEARTBEAT: Duration = Duration::from_millis(130);
 /// The heartbeat interval while nothing is written and no read needs the lease. It is longer because
 /// heartbeats are most of an idle leader's work. It is still shorter than the lease (400 ms), and a heartbeat

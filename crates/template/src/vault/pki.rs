@@ -171,5 +171,5 @@ fn is_signed_by(certificate: &str, issuer: &str) -> bool {
 fn is_key_of(key: &str, certificate: &str) -> bool {
     let Ok(key) = PrivateKeyDer::from_pem_slice(key.as_bytes()) else { return false };
     let Ok(certificate) = CertificateDer::from_pem_slice(certificate.as_bytes()) else { return false };
-    CertifiedKey::from_der(vec![certificate], key, &rustls::crypto::ring::default_provider()).is_ok()
+    CertifiedKey::from_der(vec![certificate], key, &corediscover_host::tls::provider()).is_ok()
 }

@@ -32,29 +32,30 @@ pub(super) fn parse(text: &Text) -> Outcome {
             next.map_err(|error| format!("yaml: line {}: {}", error.marker().line(), error.info()))?;
         count += 1;
         let (anchor, size, done) = match event {
-            Event::Scalar(text, style, anchor, tag) => {
-                let is_plain = style == ScalarStyle::Plain && tag.is_none();
+            Event::Scalar { value: text, style, anchor_id: anchor, tag, .. } => {
+                let is_plain = matches!(style, ScalarStyle::Plain { .. }) && tag.is_none();
                 (anchor, 1, if is_plain { resolve(&text) } else { text.as_ref().into() })
             }
-            Event::Alias(id) => {
+            Event::Alias { anchor_id: id, .. } => {
                 let known = anchors.iter().rev().find(|(anchor, ..)| *anchor == id);
                 let (_, value, size) = known.ok_or("yaml: unknown anchor")?;
                 count += size;
                 (0, 0, value.clone())
             }
-            Event::SequenceStart(_, anchor, _) | Event::MappingStart(_, anchor, _) => {
-                let is_map = matches!(event, Event::MappingStart(..));
+            Event::SequenceStart { anchor_id: anchor, .. }
+            | Event::MappingStart { anchor_id: anchor, .. } => {
+                let is_map = matches!(event, Event::MappingStart { .. });
                 open.push(OpenCollection { anchor, before: count, items: Vec::new(), is_map });
                 if open.len() > DEPTH_MAX {
                     return Err(format!("yaml: more than {DEPTH_MAX} levels of nesting"));
                 }
                 continue;
             }
-            Event::SequenceEnd | Event::MappingEnd => match open.pop() {
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => match open.pop() {
                 Some(ended) => (ended.anchor, count - ended.before, ended.value()?),
                 None => continue,
             },
-            Event::DocumentEnd => break,
+            Event::DocumentEnd { .. } => break,
             _ => continue,
         };
         if count > VALUES_MAX {
