@@ -1,6 +1,5 @@
 //! The upper limit for HTTP reads: a hyper server that sends the same bytes for every request.
 
-use std::convert::Infallible;
 use std::net::Ipv4Addr;
 use std::process::Command;
 
@@ -36,7 +35,7 @@ pub(crate) fn serve(address: &str, file: &str) -> Result<()> {
                 connections.spawn(async move {
                     let service = service_fn(move |_| {
                         let body = Full::new(body.clone());
-                        async { Ok::<_, Infallible>(Response::new(body)) }
+                        async { Ok::<_, !>(Response::new(body)) }
                     });
                     http1::Builder::new().serve_connection(TokioIo::new(stream), service).await
                 });

@@ -194,7 +194,7 @@ pub(super) fn settle_switches(args: &mut Vec<String>) {
         let Some((name, is_on)) = switched(arg).filter(|_| is_flag_possible) else { return true };
         let own = command.get_arguments().find(|own| own.get_long() == Some(name.as_str()));
         let is_switch = own.is_some_and(|own| matches!(own.get_action(), ArgAction::SetTrue));
-        let values = own.map(Arg::get_possible_values).unwrap_or_default();
+        let values = own.map_or_default(Arg::get_possible_values);
         if is_switch {
             *arg = format!("--{name}");
         } else if values.iter().map(PossibleValue::get_name).eq(["true", "false"]) {

@@ -97,7 +97,7 @@ fn list() -> anyhow::Result<String> {
         "Usage: consul [--version] [--help] <command> [<args>]\n\nAvailable commands are:\n".to_owned();
     for name in COMMANDS {
         let about = program.find_subcommand(name).and_then(clap::Command::get_about);
-        let about = about.map(ToString::to_string).unwrap_or_default();
+        let about = about.map_or_default(ToString::to_string);
         writeln!(text, "    {name:<NAME_WIDTH$}{about}")?;
     }
     Ok(text)
@@ -128,7 +128,7 @@ fn mistake(error: &clap::Error) -> String {
         }
         ErrorKind::InvalidValue => format!("invalid value {value:?} for flag -{flag}: {valid} is expected"),
         ErrorKind::ValueValidation => {
-            let reason = error.source().map(ToString::to_string).unwrap_or_default();
+            let reason = error.source().map_or_default(ToString::to_string);
             format!("invalid value {value:?} for flag -{flag}: {reason}")
         }
         _ => {

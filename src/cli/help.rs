@@ -80,7 +80,7 @@ pub(super) fn grouped(root: clap::Command) -> clap::Command {
         lines.push(format!("\n{header}{heading}:{header:#}"));
         for name in *names {
             let about = root.find_subcommand(name).and_then(clap::Command::get_about);
-            let about = about.map(ToString::to_string).unwrap_or_default();
+            let about = about.map_or_default(ToString::to_string);
             lines.push(format!("  {literal}{name:<width$}{literal:#}  {about}"));
         }
     }

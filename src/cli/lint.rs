@@ -65,7 +65,7 @@ pub(crate) struct Args {
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let name = args.file.display().to_string();
     let bytes = read(&args.file)?;
-    let file_name = args.file.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+    let file_name = args.file.file_name().map_or_default(|name| name.to_string_lossy().into_owned());
     let source = Source::read(&file_name, &bytes, args.language.map(Language::from))
         .with_context(|| name.clone())
         .hint("the machine would not read this file either")?;

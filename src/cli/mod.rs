@@ -408,7 +408,7 @@ fn usage_of(name: &str) -> String {
     let mut program = CommandLine::command();
     program.build();
     let command = program.find_subcommand_mut(name);
-    command.map(|command| command.render_help().to_string()).unwrap_or_default()
+    command.map_or_default(|command| command.render_help().to_string())
 }
 
 /// Formats an OS error as Go does: in lower case and without the error number.
@@ -416,5 +416,5 @@ fn as_in_go(error: &std::io::Error) -> String {
     let text = error.to_string();
     let text = text.split(" (os error").next().unwrap_or_default();
     let mut letters = text.chars();
-    letters.next().map(|first| first.to_lowercase().chain(letters).collect()).unwrap_or_default()
+    letters.next().map_or_default(|first| first.to_lowercase().chain(letters).collect())
 }

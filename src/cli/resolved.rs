@@ -193,8 +193,8 @@ fn print_status(args: StatusArgs, output: &mut Output) -> anyhow::Result<u8> {
     // The test lookup only shows whether the resolver would answer containers, not whether they query it.
     if found.container.is_some() {
         let (domain, address, port) = (&target.domain, target.agent.ip(), target.agent.port());
-        let mode = found.mode.map(|mode| format!(" --mode {mode}")).unwrap_or_default();
-        let bridge = found.containers.get(1).map(|bridge| format!(" --bridge {bridge}")).unwrap_or_default();
+        let mode = found.mode.map_or_default(|mode| format!(" --mode {mode}"));
+        let bridge = found.containers.get(1).map_or_default(|bridge| format!(" --bridge {bridge}"));
         let apply = format!(
             "corediscover resolved apply --domain {domain} --address {address} --dns-port {port}{mode}{bridge}"
         );

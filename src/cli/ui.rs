@@ -63,7 +63,7 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
             }
             result => {
                 let created = explain(result, "cannot create the session's token")?;
-                (created.as_ref().map(|token| token.secret.clone()).unwrap_or_default(), created)
+                (created.as_ref().map_or_default(|token| token.secret.clone()), created)
             }
         };
         let server = Server::new(port, agent, Access { token, is_read_only: args.session.read_only });

@@ -56,7 +56,7 @@ pub(super) async fn create(
     query: Query<'_>,
 ) -> anyhow::Result<Result<Option<CreatedToken>, ClientError>> {
     let policy = if args.read_only { "builtin/global-read-only" } else { "global-management" };
-    let user = std::env::var("SUDO_USER").map(|user| format!(" by {user}")).unwrap_or_default();
+    let user = std::env::var("SUDO_USER").map_or_default(|user| format!(" by {user}"));
     // A global token would be created in the primary datacenter, where this machine's token is not valid.
     let replication = client.get_json::<serde_json::Value>("/v1/acl/replication", query).await;
     let body = json!({

@@ -102,7 +102,7 @@ pub(super) fn etcd_v2(bytes: &[u8]) {
         }
         corediscover_bootstrap::etcd_v2::fuzz_event(status, body);
         if let Ok(version) = Version::read(body) {
-            assert!(!version.to_string().is_empty());
+            assert_ne!(version.to_string(), "");
         }
     }
 }

@@ -88,7 +88,7 @@ fn client_without_an_acl_block_never_allows_anonymous_writes() {
         (instances(&client, MANAGEMENT, "web")? == 1).then_some(())
     });
     assert_eq!((instances(&client, MANAGEMENT, "early"), instances(&client, "", "web")), (Some(0), Some(0)));
-    assert!(client.dig(&["web.service.consul"]).is_empty());
+    std::assert_matches!(client.dig(&["web.service.consul"])[..], []);
     manage(&client, "PUT", "/v1/agent/token/dns", &json!({"Token": MANAGEMENT}));
     eventually(TIMEOUT, "DNS uses its token", || {
         (!client.dig(&["web.service.consul"]).is_empty()).then_some(())

@@ -55,7 +55,7 @@ fn release_0_2_server_starts_with_all_its_data() {
     eventually(TIMEOUT, "DNS uses the persisted token", || {
         server.dig(&["web.service.consul"]).contains(&server.address.to_string()).then_some(())
     });
-    assert!(server.dig(&["db.service.consul"]).is_empty());
+    std::assert_matches!(server.dig(&["db.service.consul"])[..], []);
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn release_0_2_client_serves_its_replica_under_acls_without_servers() {
     eventually(TIMEOUT, "DNS answers", || {
         client.dig(&["web.service.consul"]).contains(&"127.77.20.1".to_owned()).then_some(())
     });
-    assert!(client.dig(&["db.service.consul"]).is_empty());
+    std::assert_matches!(client.dig(&["db.service.consul"])[..], []);
     assert_eq!(eventually(TIMEOUT, "the API responds", || instances(&client, WEB, "db")), 0);
 }
 

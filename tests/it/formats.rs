@@ -194,7 +194,7 @@ fn persisted_token_permissions_apply_after_a_restart_without_servers() {
     eventually(TIMEOUT, "the agent without acl.json responds", || {
         knows_not.request("GET", "/v1/status/leader", b"")
     });
-    assert!(knows_not.dig(&["redis.service.consul"]).is_empty());
+    std::assert_matches!(knows_not.dig(&["redis.service.consul"])[..], []);
     knows.stop();
     assert_all_known(&knows);
 }
@@ -207,7 +207,7 @@ fn persisted_cluster_acl_policy_is_enforced_without_servers() {
     let (status, ..) =
         eventually(TIMEOUT, "the agent responds", || machine.request("GET", "/v1/agent/self", b""));
     assert_eq!(status, 403);
-    assert!(machine.dig(&["redis.service.consul"]).is_empty());
+    std::assert_matches!(machine.dig(&["redis.service.consul"])[..], []);
 }
 
 #[test]

@@ -112,7 +112,7 @@ fn cluster_key_encrypts_all_gossip() {
         assert!(plain.streams.iter().any(|piece| contains(piece, name)), "plaintext lacks {name}");
     }
     let captured = capture_gossip(&["-encrypt", KEY]);
-    assert!(!captured.streams.is_empty());
+    std::assert_matches!(captured.streams[..], [_, ..]);
     for packet in &captured.datagrams {
         assert!(packet.starts_with(&ENCRYPTED), "{}", packet.escape_ascii());
     }

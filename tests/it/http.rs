@@ -213,7 +213,7 @@ fn restarted_agent_keeps_services_and_checks_even_when_renamed() {
         (rows[0]["Node"] == "renamed" && rows[1].is_null() && names == ["m1", "m2", "renamed"]).then_some(())
     });
     assert_eq!(first.dig(&["renamed.node.consul"]), [client.address.to_string()]);
-    assert!(first.dig(&["m3.node.consul"]).is_empty());
+    std::assert_matches!(first.dig(&["m3.node.consul"])[..], []);
 }
 
 /// A web server whose response status the test controls.

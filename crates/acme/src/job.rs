@@ -48,7 +48,7 @@ impl Job<'_> {
 
     /// The name's row is read again after each wait, because an operator may have changed it.
     fn host(&self) -> Host {
-        self.cluster.table().hosts.get(&self.name).map(|host| Host::clone(host)).unwrap_or_default()
+        self.cluster.table().hosts.get(&self.name).map_or_default(|host| Host::clone(host))
     }
 
     async fn record(

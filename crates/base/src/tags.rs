@@ -41,7 +41,7 @@ impl TagMap {
             let end = end as usize;
             &text[std::mem::replace(&mut start, end)..end]
         };
-        ends.chunks_exact(2).map(move |pair| (next(pair[0]), next(pair[1])))
+        ends.as_chunks().0.iter().map(move |&[name, value]| (next(name), next(value)))
     }
 
     pub fn is_empty(&self) -> bool {

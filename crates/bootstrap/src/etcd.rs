@@ -210,7 +210,7 @@ pub(super) fn choose(api: Api, version: Option<&Version>) -> Result<ApiChoice> {
     let space = match (api, served) {
         (Api::Auto, served) => served.unwrap_or(Space::V3),
         (Api::Only(Space::V3), Some(Space::V2)) => {
-            let version = version.map(ToString::to_string).unwrap_or_default();
+            let version = version.map_or_default(ToString::to_string);
             return Err(fault(
                 format!("this is etcd {version}, which has no v3 API"),
                 "use --etcd-api v2 or auto, on all machines",

@@ -115,7 +115,7 @@ fn compare_instances(before: &NodeRow, after: &NodeRow, changes: &mut Vec<Change
 /// nodes and instances are assumed to be healthy. A new check is critical before it has run, so its first
 /// output is reported too.
 fn compare_checks(before: Option<&NodeRow>, after: &NodeRow, changes: &mut Vec<Change>) {
-    let before = before.map(|row| row.checks.clone()).unwrap_or_default();
+    let before = before.map_or_default(|row| row.checks.clone());
     for check in after.checks.changed_since(&before).filter_map(|id| after.checks.get(id)) {
         let known = before.get(&check.check_id);
         let has_first_failure = check.status != Status::Passing

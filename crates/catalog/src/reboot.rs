@@ -127,7 +127,7 @@ pub fn is_over(catalog: &Catalog, grant: &Grant) -> Result<(), Denial> {
 /// The alarm message if a machine has held the lock for too long. `now` is in seconds since 1970.
 pub fn alarm(catalog: &Catalog, grant: &Grant, now: u64) -> Option<String> {
     let minutes = now.saturating_sub(grant.at) / 60;
-    let why = is_over(catalog, grant).err().map(|lack| format!(": {lack}")).unwrap_or_default();
+    let why = is_over(catalog, grant).err().map_or_default(|lack| format!(": {lack}"));
     let node = &grant.node;
     (minutes >= REBOOT_MINUTES_MAX).then(|| {
         format!(

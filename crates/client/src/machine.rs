@@ -103,7 +103,7 @@ impl Client {
         let Some(endpoint) = Endpoint::of(&self.address).filter(|_| !is_given) else { return Ok(self) };
         let credential = source.read().filter(|_| endpoint.is_local());
         let uid = AtomicU32::new(credential.as_ref().map_or(u32::MAX, |found| found.agent_uid));
-        self.token = Token::new(&credential.map(|found| found.secret).unwrap_or_default())?;
+        self.token = Token::new(&credential.map_or_default(|found| found.secret))?;
         let agent = Arc::new(LocalAgent { endpoint, uid });
         let verified = self.verifying_client(Arc::clone(&agent))?;
         self.machine = Some(Arc::new(MachineAuth {

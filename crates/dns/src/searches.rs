@@ -37,7 +37,7 @@ impl Searches {
     pub(crate) fn candidates(&self, question: &Question, index: u64) -> Arc<Mutex<Candidates>> {
         let key = (question.name.as_wire().to_ascii_lowercase(), question.kind.0);
         let Questions { kept, uses } = &mut *self.questions.lock();
-        let candidates = kept.remove(&key).map(|kept| kept.candidates).unwrap_or_default();
+        let candidates = kept.remove(&key).map_or_default(|kept| kept.candidates);
         let evicted = kept.values().map(|kept| kept.number).min().filter(|_| kept.len() >= REQUESTS_MAX);
         kept.retain(|_, kept| kept.index.abs_diff(index) < AGE_MAX && Some(kept.number) != evicted);
         *uses += 1;

@@ -229,7 +229,7 @@ fn check_cluster(
 ) -> Option<Check> {
     let agent = inputs.get(&facts.agent);
     agent.iter().flat_map(|agent| &agent.gaps).for_each(|gap| inputs.lack(gap.clone()));
-    let here = agent.map(|agent| agent.here(facts.firewall.clone())).unwrap_or_default();
+    let here = agent.map_or_default(|agent| agent.here(facts.firewall.clone()));
     let mut check = cluster::judge(&cluster::Facts {
         agent: settings.http.to_string(),
         told: match agent {

@@ -45,7 +45,7 @@ fn export(other: &OtherCluster, program: &str) -> String {
 /// cluster's key. Its old data stays on disk.
 fn reset(address: SocketAddr, encrypt: Option<&str>, program: &str, data_dir: &str) -> String {
     let data_dir = quote(data_dir);
-    let encrypt = encrypt.map(|key| format!(" --encrypt {key}")).unwrap_or_default();
+    let encrypt = encrypt.map_or_default(|key| format!(" --encrypt {key}"));
     format!("{program} operator reset --data-dir {data_dir} --keep-services --join {address}{encrypt}")
 }
 

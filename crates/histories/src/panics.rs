@@ -23,7 +23,7 @@ pub fn first_panic<T>(work: impl FnOnce() -> T) -> Result<T, String> {
                 return usual(info);
             }
             let message = info.payload_as_str().unwrap_or("no message");
-            let at = info.location().map(|at| format!(" ({}:{})", at.file(), at.line())).unwrap_or_default();
+            let at = info.location().map_or_default(|at| format!(" ({}:{})", at.file(), at.line()));
             FIRST.with_borrow_mut(|first| {
                 first.get_or_insert_with(|| format!("{message}{at}"));
             });

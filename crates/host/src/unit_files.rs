@@ -92,7 +92,7 @@ fn find_in(dirs: &[&Path], name: &str) -> Option<UnitFile> {
     let mut drop_ins: BTreeMap<String, (PathBuf, String)> = BTreeMap::new();
     for dir in names.iter().flat_map(|name| in_directories(&format!("{name}.d"))) {
         for (path, text) in texts(&dir, "conf") {
-            let file = path.file_name().map(|file| file.to_string_lossy().into_owned()).unwrap_or_default();
+            let file = path.file_name().map_or_default(|file| file.to_string_lossy().into_owned());
             drop_ins.entry(file).or_insert((path, text));
         }
     }

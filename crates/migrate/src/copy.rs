@@ -34,7 +34,7 @@ pub struct Comparison {
 impl Comparison {
     /// The id of the new cluster.
     pub(crate) fn cluster(&self) -> String {
-        self.ours.cluster().map(ToString::to_string).unwrap_or_default()
+        self.ours.cluster().map_or_default(ToString::to_string)
     }
 
     /// The new cluster's datacenter, if it differs from Consul's.

@@ -2,7 +2,6 @@
 //!
 //! The followers, the kernel and Docker each have a loop, so that a Docker that hangs cannot delay the firewall rules.
 
-use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,11 +66,11 @@ pub async fn run(client: &Client, machine: &Machine, options: Options) -> anyhow
     let mut kernel = Kernel { private_key, mtu: options.mtu, forwarded: None };
     tokio::select! {
         _ = stop => {}
-        never = follower.run() => match never {},
-        never = directory::follow(client, listing) => match never {},
-        never = directory::store(machine, listings.clone()) => match never {},
-        never = maintain_kernel(machine, &mut kernel, &mut resolver, targets, listings, round) => match never {},
-        never = maintain_docker(machine, rounds) => match never {},
+        never = follower.run() => never,
+        never = directory::follow(client, listing) => never,
+        never = directory::store(machine, listings.clone()) => never,
+        never = maintain_kernel(machine, &mut kernel, &mut resolver, targets, listings, round) => never,
+        never = maintain_docker(machine, rounds) => never,
     }
     resolver.hand_over().await;
     Ok(())
@@ -116,7 +115,7 @@ async fn maintain_kernel(
     mut targets: watch::Receiver<Target>,
     mut listings: watch::Receiver<Arc<Listing>>,
     rounds: watch::Sender<KernelRound>,
-) -> Infallible {
+) -> ! {
     let mut is_starting = true;
     loop {
         let Target { plan, problem } = targets.borrow_and_update().clone();
@@ -163,7 +162,7 @@ async fn maintain_kernel(
     }
 }
 
-async fn maintain_docker(machine: &Machine, mut rounds: watch::Receiver<KernelRound>) -> Infallible {
+async fn maintain_docker(machine: &Machine, mut rounds: watch::Receiver<KernelRound>) -> ! {
     let mut connection = None;
     let mut published: Option<Report> = None;
     loop {

@@ -1,6 +1,5 @@
 //! Follows the directory of applications, and stores it, so that names and stable addresses work without an agent.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -37,7 +36,7 @@ impl Listing {
 }
 
 /// An error changes nothing. The follower of the topology reports it, because it has the same cause.
-pub(crate) async fn follow(client: &Client, listings: watch::Sender<Arc<Listing>>) -> Infallible {
+pub(crate) async fn follow(client: &Client, listings: watch::Sender<Arc<Listing>>) -> ! {
     let (mut memory, mut index, began) = (Memory::default(), 0, Instant::now());
     loop {
         let before = listings.borrow().clone();
@@ -64,7 +63,7 @@ pub(crate) async fn follow(client: &Client, listings: watch::Sender<Arc<Listing>
 }
 
 /// Stores each new directory. A slow disk must not delay the rules, so this is a loop of its own.
-pub(crate) async fn store(machine: &Machine, mut listings: watch::Receiver<Arc<Listing>>) -> Infallible {
+pub(crate) async fn store(machine: &Machine, mut listings: watch::Receiver<Arc<Listing>>) -> ! {
     loop {
         listings.changed().await.expect("the follower never ends");
         let (machine, listing) = (machine.clone(), listings.borrow_and_update().clone());

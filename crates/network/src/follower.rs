@@ -1,6 +1,5 @@
 //! Keeps this machine in the cluster's topology, and stores each topology that includes it.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use corediscover_catalog::network::{DEVICE, JoinRequest, RequestedSettings, Settings, Topology};
@@ -38,7 +37,7 @@ pub(crate) struct Follower<'a> {
 }
 
 impl Follower<'_> {
-    pub(crate) async fn run(mut self) -> Infallible {
+    pub(crate) async fn run(mut self) -> ! {
         let mut index = 0;
         loop {
             let result = self.step(index).await;

@@ -346,7 +346,7 @@ mod tests {
     fn services_of_unit_instances_stay_while_their_template_is_unreadable() {
         let mut agent = Agent::default();
         let (unit, errors) = unit::read("web@8001.service", &["[Service]\nX-Corediscover-Service=web:%i\n"]);
-        assert!(errors.is_empty());
+        std::assert_matches!(errors[..], []);
         agent.converge(&wanted(&[unit]));
         assert_eq!(agent.registered.services.len(), 1);
         let kept = |name: &str| Ownership { kept_containers: [name.to_owned()].into(), ..mine() };

@@ -316,7 +316,7 @@ mod tests {
     fn a_tag_may_contain_an_escaped_comma() {
         assert_eq!(split_tags(r"a,b\,c,,d\e,"), ["a", "b,c", r"d\e"]);
         assert_eq!(split_tags(" master, v2 ,\n two words, "), ["master", "v2", "two words"]);
-        assert!(split_tags(" ").is_empty());
+        std::assert_matches!(split_tags(" ")[..], []);
     }
 
     #[test]

@@ -59,8 +59,7 @@ impl SigningKey {
 
     /// Like [`Self::in_agent`], for the agent at `socket`.
     pub(crate) fn in_agent_at(socket: Option<&Path>) -> Vec<Self> {
-        let listed =
-            openssh("ssh-add", socket).arg("-L").output().map(|output| output.stdout).unwrap_or_default();
+        let listed = openssh("ssh-add", socket).arg("-L").output().map_or_default(|output| output.stdout);
         let keys =
             String::from_utf8_lossy(&listed).lines().filter_map(|line| line.parse().ok()).collect::<Vec<_>>();
         keys.into_iter().map(|public| Self::of_agent(public, socket)).collect()

@@ -108,7 +108,7 @@ pub(super) fn preview(
     if present.is(text) {
         return Ok(None);
     }
-    let name = destination.map(|path| path.display().to_string()).unwrap_or_default();
+    let name = destination.map_or_default(|path| path.display().to_string());
     Ok(Some(match preview {
         Preview::Text => [format!("> {name}\n").as_bytes(), text].concat(),
         Preview::Difference => unified_exact(&name, present.text(), &format!("{name} (new)"), text),

@@ -1,7 +1,6 @@
 //! The main loop: renders each template when its query results are available, then runs the commands of those
 //! whose files changed.
 
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -109,7 +108,7 @@ impl Renderer {
     }
 
     /// Keeps Vault's token valid. It is separate from [`Self::run`], because a child process may outlive that.
-    pub fn token_renewal(&self) -> impl Future<Output = Infallible> + use<> {
+    pub fn token_renewal(&self) -> impl Future<Output = !> + use<> {
         let vault = self.followers.vault.clone();
         async move { renew_token(&vault).await }
     }

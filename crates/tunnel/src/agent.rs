@@ -1,6 +1,5 @@
 //! Reaches the agent of the first machine that works.
 
-use std::convert::Infallible;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixListener};
 use std::path::PathBuf;
@@ -241,7 +240,7 @@ fn listen(router: Arc<Router>) -> anyhow::Result<PathBuf> {
     Ok(format!("\0{name}").into())
 }
 
-async fn accept(listener: UnixListener, router: Arc<Router>) -> anyhow::Result<Infallible> {
+async fn accept(listener: UnixListener, router: Arc<Router>) -> anyhow::Result<!> {
     let listener = tokio::net::UnixListener::from_std(listener)?;
     let (own_id, mut connections) = (i32::try_from(std::process::id())?, JoinSet::new());
     loop {
@@ -256,7 +255,7 @@ async fn accept(listener: UnixListener, router: Arc<Router>) -> anyhow::Result<I
         let router = Arc::clone(&router);
         let service = service_fn(move |request: Request<Incoming>| {
             let router = Arc::clone(&router);
-            async move { Ok::<_, Infallible>(router.respond(request.map(message::streamed)).await) }
+            async move { Ok::<_, !>(router.respond(request.map(message::streamed)).await) }
         });
         while connections.try_join_next().is_some() {}
         connections.spawn(http1::Builder::new().serve_connection(TokioIo::new(socket), service));

@@ -1,6 +1,5 @@
 //! A TCP port on the workstation's loopback addresses, which refuses the workstation's other users.
 
-use std::convert::Infallible;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -60,11 +59,7 @@ impl LocalPort {
     }
 
     /// Runs `handle` for each permitted connection. Dropping the future closes all connections.
-    pub(crate) async fn serve<F>(
-        self,
-        notify: &Notify,
-        handle: impl Fn(TcpStream) -> F,
-    ) -> anyhow::Result<Infallible>
+    pub(crate) async fn serve<F>(self, notify: &Notify, handle: impl Fn(TcpStream) -> F) -> anyhow::Result<!>
     where
         F: Future<Output = ()> + Send + 'static,
     {

@@ -1,7 +1,5 @@
 //! The machine's end of a link. It serves the workstation's requests on standard input and output until the input ends.
 
-use std::convert::Infallible;
-
 use anyhow::Context as _;
 use corediscover_client::{Client, ClientError};
 use corediscover_fleet::pipe::GREETING;
@@ -81,7 +79,7 @@ where
     output.flush().await?;
     let service = service_fn(|request| {
         let response = respond(request);
-        async { Ok::<_, Infallible>(response.await) }
+        async { Ok::<_, !>(response.await) }
     });
     Builder::new(TokioExecutor::new())
         .initial_stream_window_size(STREAM_WINDOW_BYTES)

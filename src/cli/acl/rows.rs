@@ -146,7 +146,7 @@ impl Grants {
             .map(|node| format!("{} (Datacenter: {})", visible(&node.node_name), visible(&node.datacenter)));
         let templates = self.templated_policies.iter().map(|policy| {
             let name = policy.template_variables.as_ref().map(|variables| visible(&variables.name));
-            let name = name.map(|name| format!("\n{before}      Name: {name}")).unwrap_or_default();
+            let name = name.map_or_default(|name| format!("\n{before}      Name: {name}"));
             let places = places(&policy.datacenters);
             format!("{}{name}\n{before}      Datacenters: {places}", visible(&policy.template_name))
         });

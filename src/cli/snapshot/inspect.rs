@@ -100,7 +100,7 @@ fn shown(args: &Args, file: &SnapshotFile) -> Result<String, String> {
         units: file.catalog.table::<Schedule>().units.keys().collect(),
     };
     match args.format.as_str() {
-        "pretty" => Ok(pretty(&inspected) + &consul.map(left_out).unwrap_or_default()),
+        "pretty" => Ok(pretty(&inspected) + &consul.map_or_default(left_out)),
         "json" => {
             json(&inspected).map_err(|error| format!("Error outputting enhanced snapshot data: {error}"))
         }

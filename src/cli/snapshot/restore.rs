@@ -107,7 +107,7 @@ async fn restore(args: &Args, client: Client, bytes: Bytes, output: &mut Output)
     };
     output.data("Restored snapshot\n")?;
     let compared = snapshot_file::read(&bytes).map_err(anyhow::Error::new).and_then(|file| {
-        output.data(&file.consul.as_ref().map(left_out).unwrap_or_default())?;
+        output.data(&file.consul.as_ref().map_or_default(left_out))?;
         let has_tokens = file.catalog.table::<AclTokens>().all().any(|token| token.accessor_id != ANONYMOUS);
         if has_tokens && !reply.denies_by_default() {
             output.note(

@@ -139,7 +139,7 @@ fn stopped_containers_survive_a_reboot(project: &Project, machines: &[Machine]) 
     home.until_running();
     project.until("", |row| row["state"] == "stopped" && row["reason"] == "");
     home.until(&["corediscover", "status"], |text| text.contains("3 voters, 1 may fail"));
-    assert!(workloads(home).is_empty());
+    std::assert_matches!(workloads(home)[..], []);
 
     assert_has(&project.run(DEPLOY), "operated is healthy, at revision 2.");
     assert_eq!(inspect(home, &container, "Id"), id);

@@ -51,7 +51,7 @@ fn cycles_are_found_through_groups_relative_paths_and_re_exports() {
     .into();
     assert_eq!(cyclic_imports(&files), ["a.rs imports b", "b/inner.rs imports c", "c/mod.rs imports a"]);
     files.insert("c/mod.rs".to_owned(), "use super::d;".to_owned());
-    assert!(cyclic_imports(&files).is_empty());
+    std::assert_matches!(cyclic_imports(&files)[..], []);
 }
 
 /// Describes each import that is part of a cycle.

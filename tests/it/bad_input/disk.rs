@@ -268,7 +268,7 @@ mod system {
             let text = format!("warning: the disk of server {} is full", full.name);
             all.iter().all(|machine| status_of(machine).contains(&text)).then_some(())
         });
-        assert!(!full.dig(&["consul.service.consul"]).is_empty());
+        std::assert_matches!(full.dig(&["consul.service.consul"])[..], [_, ..]);
 
         disk.make_room();
         until("the server catches up without a restart", || {

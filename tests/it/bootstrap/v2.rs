@@ -106,7 +106,7 @@ async fn an_incomplete_claim_of_a_dead_process_can_be_replaced() {
     let details = serde_json::to_string(&details(1)).unwrap().replace('"', "%22").replace(' ', "%20");
     let half = format!("value={details}&ttl=600");
     assert_eq!(etcd.put_v2("/consul.io/bootstrap/incarnations/m1", &half).0, 201);
-    assert!(store.snapshot().await.unwrap().claims.is_empty());
+    std::assert_matches!(store.snapshot().await.unwrap().claims[..], []);
     assert!(store.put_claim(&"m1".parse().unwrap(), "10.0.0.1", &super::details(1), None).await.unwrap());
     assert_eq!(store.snapshot().await.unwrap().claims.len(), 1);
 }

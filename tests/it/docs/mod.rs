@@ -28,7 +28,7 @@ fn documents() -> Vec<(PathBuf, String)> {
             }
         }
     }
-    assert!(!found.is_empty());
+    std::assert_matches!(found[..], [_, ..]);
     found
 }
 
@@ -152,7 +152,7 @@ fn commands_in_the_readme_also_appear_in_the_manual() {
     let mut lines = shell_lines(&std::fs::read_to_string(root().join("README.md")).unwrap());
     let programs = ["corediscover", "etcdctl", "fleetctl", "vagrant"];
     lines.retain(|line| programs.iter().any(|program| line.contains(program)));
-    assert!(!lines.is_empty());
+    std::assert_matches!(lines[..], [_, ..]);
     for line in lines {
         assert!(manual.contains(&line), "the manual has no line `{line}`");
     }

@@ -14,7 +14,7 @@ fn check(args: &[&str], code: i32, text: &str) {
     let errors = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(code), "{args:?}: {errors}");
     assert!(errors.contains(text), "{args:?}: {errors}");
-    assert!(output.stdout.is_empty());
+    std::assert_matches!(output.stdout[..], []);
 }
 
 #[test]

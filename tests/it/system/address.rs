@@ -78,7 +78,7 @@ impl<'a> Machine<'a> {
     fn refused(&self, source: &str) -> String {
         let output = self.ask(&[source]);
         assert_eq!(output.status.code(), Some(1), "{source}: {}", String::from_utf8_lossy(&output.stdout));
-        assert!(output.stdout.is_empty());
+        std::assert_matches!(output.stdout[..], []);
         String::from_utf8(output.stderr).unwrap()
     }
 }

@@ -1,6 +1,5 @@
 //! Registers the cluster's account at the CA, and records the account or the error in the log.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use corediscover_catalog::acme::{Acme, AcmeCommand, Settings};
@@ -13,7 +12,7 @@ use crate::authority::{Authority, is_account_lost};
 use crate::cluster::Cluster;
 use crate::model::Failure;
 
-pub(super) async fn maintain(cluster: &dyn Cluster) -> Infallible {
+pub(super) async fn maintain(cluster: &dyn Cluster) -> ! {
     let mut schedule = RetrySchedule::new(cluster.table().settings);
     loop {
         let table = cluster.table();

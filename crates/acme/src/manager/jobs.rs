@@ -1,7 +1,6 @@
 //! Starts a job for each name that is due, the most urgent names first.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 
 use corediscover_catalog::acme::{Acme, HostName, OrderKind};
 use corediscover_host::clock;
@@ -19,7 +18,7 @@ use crate::model;
 /// This limits the rate of requests. There is no limit on running jobs, because slow names would then delay the others.
 const STARTS_PER_TICK: usize = 4;
 
-pub(super) async fn run(cluster: &dyn Cluster) -> Infallible {
+pub(super) async fn run(cluster: &dyn Cluster) -> ! {
     let admission = Mutex::new(());
     let mut jobs = FuturesUnordered::new();
     let mut queue = JobQueue::default();

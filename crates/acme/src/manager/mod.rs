@@ -10,7 +10,6 @@ mod status;
 #[cfg(test)]
 mod tests;
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -21,7 +20,7 @@ use crate::cluster::Cluster;
 const TICK: Duration = Duration::from_millis(1024);
 
 /// Orders and renews certificates until the future is dropped.
-pub fn run(cluster: &dyn Cluster) -> BoxFuture<'_, Infallible> {
+pub fn run(cluster: &dyn Cluster) -> BoxFuture<'_, !> {
     Box::pin(async move {
         tokio::select! {
             never = account::maintain(cluster) => never,

@@ -159,7 +159,7 @@ fn a_name_that_is_removed_and_added_again_gets_no_second_job() {
     let now = Instant::now();
     assert_eq!(queue.start_due(&routed, UNIX_TIME, now), [name("web")]);
     queue.forget_removed_names(&table());
-    assert!(queue.start_due(&routed, UNIX_TIME, now).is_empty());
+    std::assert_matches!(queue.start_due(&routed, UNIX_TIME, now)[..], []);
     queue.finish(name("web"), now);
     assert_eq!(queue.start_due(&routed, UNIX_TIME, now), [name("web")]);
 }

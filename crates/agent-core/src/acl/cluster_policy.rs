@@ -4,7 +4,6 @@
 //! member sees, apply only after a read barrier, because a replica that is still catching up may contain an
 //! old policy or none.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use corediscover_catalog::acl::{Announcement, Enforcement, SecurityMode, TAG_ACL_POLICY, TAG_SECURE};
@@ -81,7 +80,7 @@ impl State {
 impl Acl {
     /// The security mode that this agent enforces.
     pub fn security_mode(&self) -> SecurityMode {
-        self.0.as_ref().map(|acl| acl.state().mode()).unwrap_or_default()
+        self.0.as_ref().map_or_default(|acl| acl.state().mode())
     }
 
     /// The security mode of the cluster; `None` until this agent has learned it.
@@ -142,9 +141,9 @@ impl Acl {
         let (outdated, notified) = watch::channel(());
         tokio::select! {
             () = stop.cancelled() => Ok(()),
-            never = acl.tighten(members.clone(), outdated) => match never {},
-            never = acl.confirm(members, notified) => match never {},
-            never = acl.persist(file) => match never {},
+            never = acl.tighten(members.clone(), outdated) => never,
+            never = acl.confirm(members, notified) => never,
+            never = acl.persist(file) => never,
         }
     }
 }
@@ -168,11 +167,7 @@ impl Inner {
 
     /// Applies a stricter policy immediately. If the observed policy is weaker, notifies [`Inner::confirm`]
     /// through `outdated`.
-    async fn tighten(
-        &self,
-        mut members: watch::Receiver<MemberList>,
-        outdated: watch::Sender<()>,
-    ) -> Infallible {
+    async fn tighten(&self, mut members: watch::Receiver<MemberList>, outdated: watch::Sender<()>) -> ! {
         let mut table = self.replica.watch(Topic::Table(AclEnforcement::NAME));
         let mut mode = self.replica.watch(Topic::Table(AclSecurity::NAME));
         loop {
@@ -190,11 +185,7 @@ impl Inner {
     }
 
     /// Applies the first policy and every weaker one, once the replica is up to date.
-    async fn confirm(
-        &self,
-        members: watch::Receiver<MemberList>,
-        mut outdated: watch::Receiver<()>,
-    ) -> Infallible {
+    async fn confirm(&self, members: watch::Receiver<MemberList>, mut outdated: watch::Receiver<()>) -> ! {
         loop {
             let state = self.state();
             if state.is_known && self.observed(&members.borrow()).covers(state) {
@@ -242,7 +233,7 @@ impl Inner {
         }
     }
 
-    async fn persist(&self, file: PolicyFile) -> Infallible {
+    async fn persist(&self, file: PolicyFile) -> ! {
         let mut states = self.state.subscribe();
         let mut saved = file.at_start;
         loop {

@@ -46,7 +46,7 @@ impl Acl {
     }
 
     pub fn dns_token(&self) -> Secret {
-        self.0.as_ref().map(|acl| acl.tokens.first_of(&FOR_DNS)).unwrap_or_default()
+        self.0.as_ref().map_or_default(|acl| acl.tokens.first_of(&FOR_DNS))
     }
 
     /// Completes when this agent has a replication token that differs from `known`.

@@ -3,7 +3,6 @@
 //! It writes to the log once after each start, and after that only if a token is missing. It does not poll.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -85,7 +84,7 @@ impl MachineTokenTask {
         Ok(())
     }
 
-    async fn follow(&mut self) -> Infallible {
+    async fn follow(&mut self) -> ! {
         let mut states = self.acl.state.subscribe();
         let mut node = self.acl.replica.watch(Topic::Node(key_of(&self.acl.node)));
         let (mut backoff, mut logged) = (RETRY_FIRST, String::new());

@@ -212,10 +212,7 @@ impl Acl {
 
     /// The secret with which the agent acts for its node; empty if it has none.
     pub fn agent_token(&self) -> Secret {
-        self.0
-            .as_ref()
-            .map(|acl| acl.tokens.first_of(&[TokenKind::Agent, TokenKind::Default]))
-            .unwrap_or_default()
+        self.0.as_ref().map_or_default(|acl| acl.tokens.first_of(&[TokenKind::Agent, TokenKind::Default]))
     }
 
     /// The secret of the management token that this agent creates whenever it is the leader and the token is missing.
@@ -247,6 +244,6 @@ impl Acl {
     }
 
     fn enforced(&self) -> Enforcement {
-        self.0.as_ref().map(|acl| acl.state().enforced()).unwrap_or_default()
+        self.0.as_ref().map_or_default(|acl| acl.state().enforced())
     }
 }

@@ -9,7 +9,6 @@
 //!   deleted or expires. A `monitor` stream ends when its token expires or loses `agent` read.
 //! - The machine's own root token is accepted without a server, until the agent notices its deletion.
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
 
@@ -122,7 +121,7 @@ impl Inner {
 
     /// Resolves outdated cache entries again, one at a time. An outdated entry is never used, so an idle token
     /// would otherwise be missing from the cache when the servers fail.
-    pub(super) async fn refresh_outdated(&self) -> Infallible {
+    pub(super) async fn refresh_outdated(&self) -> ! {
         let mut revisions = self.replica.watch(Topic::Table(AclRevisions::NAME));
         loop {
             revisions.changed().await;

@@ -95,7 +95,7 @@ impl Acl {
 
     /// The token for a configured watch that has none. Its permissions follow the mode, even during a blocking query.
     pub fn watch_token(&self) -> Secret {
-        self.0.as_ref().map(|acl| acl.security.watches.0.clone()).unwrap_or_default()
+        self.0.as_ref().map_or_default(|acl| acl.security.watches.0.clone())
     }
 }
 

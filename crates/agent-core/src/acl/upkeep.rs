@@ -77,8 +77,8 @@ impl Acl {
         if let Some(acl) = &self.0 {
             tokio::select! {
                 () = stop.cancelled() => {}
-                never = acl.follow(begun) => match never {},
-                never = acl.refresh_outdated() => match never {},
+                never = acl.follow(begun) => never,
+                never = acl.refresh_outdated() => never,
             }
         }
         stop.cancelled().await;
@@ -87,7 +87,7 @@ impl Acl {
 }
 
 impl Inner {
-    async fn follow(self: &Arc<Self>, begun: impl Fn() + Send + Sync) -> std::convert::Infallible {
+    async fn follow(self: &Arc<Self>, begun: impl Fn() + Send + Sync) -> ! {
         let mut states = self.state.subscribe();
         loop {
             let state = *states.borrow_and_update();
@@ -95,17 +95,13 @@ impl Inner {
                 biased;
                 // The sender lives as long as `self`.
                 _ = states.changed() => {}
-                never = self.follow_in(state, &begun) => match never {},
+                never = self.follow_in(state, &begun) => never,
             }
         }
     }
 
     /// Runs until `state` changes.
-    async fn follow_in(
-        self: &Arc<Self>,
-        state: State,
-        begun: &(impl Fn() + Sync),
-    ) -> std::convert::Infallible {
+    async fn follow_in(self: &Arc<Self>, state: State, begun: &(impl Fn() + Sync)) -> ! {
         let tables = [AclTokens::NAME, AclPolicies::NAME, AclRoles::NAME, PreparedQueries::NAME];
         let mut tables = tables.map(|table| self.replica.watch(Topic::Table(table)));
         let needs_tokens = state.is_known && state.enforced().is_on();
@@ -114,7 +110,7 @@ impl Inner {
             self.set_dns_without_server(state);
         }
         if !needs_tokens && !state.waits {
-            return std::future::pending().await;
+            std::future::pending::<!>().await;
         }
         loop {
             if state.waits && self.has_tokens().await == Some(true) {

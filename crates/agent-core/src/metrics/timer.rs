@@ -217,7 +217,7 @@ mod tests {
         for (position, wanted) in [(149, 500.0), (269, 900.0), (296, 990.0)] {
             assert!(is_near(values[position], wanted), "{position}: {}", values[position]);
         }
-        assert!(Totals::default().sample(300).is_empty());
+        std::assert_matches!(Totals::default().sample(300)[..], []);
     }
 
     #[test]

@@ -1,6 +1,5 @@
 //! Configuration of the cluster key: `encrypt` and related keys.
 
-use std::convert::Infallible;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -26,9 +25,9 @@ pub struct GivenKey {
 }
 
 impl FromStr for GivenKey {
-    type Err = Infallible;
+    type Err = !;
 
-    fn from_str(text: &str) -> Result<Self, Infallible> {
+    fn from_str(text: &str) -> Result<Self, !> {
         Ok(Self { key: text.trim().parse(), place: None })
     }
 }
@@ -65,7 +64,7 @@ impl EncryptFragment {
             "encrypt" => {
                 let text = item.text()?;
                 let given = GivenKey { key: text.trim().parse(), place: None };
-                self.encrypt = Some(given).filter(|_| !text.trim().is_empty());
+                self.encrypt = (!text.trim().is_empty()).then_some(given);
             }
             "encrypt_file" => self.encrypt_file = item.given_text()?.map(PathBuf::from),
             "encrypt_verify_incoming" => self.encrypt_verify_incoming = Some(item.boolean()?),

@@ -222,7 +222,7 @@ mod tests {
         assert_eq!(fragment.watches[0].token.expose(), "secret");
         let text = r#"{"watches": [{"type": "agent_service", "args": "a"}]}"#;
         let fragment = parse_file("a.json", Dialect::Json, text).unwrap();
-        assert!(fragment.watches.is_empty());
+        std::assert_matches!(fragment.watches[..], []);
         assert_eq!(fragment.warnings, ["a.json: these keys have no effect: watches of type agent_service"]);
     }
 }

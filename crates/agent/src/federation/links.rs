@@ -4,7 +4,6 @@
 //! delay a ping and make the server look dead.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -164,7 +163,7 @@ impl Inner {
         let ended: Result<(), Failure> = tokio::select! {
             biased;
             ended = pings => ended,
-            failed = keepalive => if data.is_closed() { Ok(()) } else { Result::<Infallible, _>::map(failed, drop) },
+            failed = keepalive => if data.is_closed() { Ok(()) } else { Result::<!, _>::map(failed, drop) },
         };
         // When a key is removed, the other server announces the end of each connection separately. The announcement
         // for this one may still be on its way, followed by the response to the request that removed the key.

@@ -1,6 +1,5 @@
 //! Replicates ACLs from the primary datacenter. The model's `AclReplication` decides what is written.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -114,8 +113,8 @@ impl Replicator {
     pub(super) async fn run(self, leading: watch::Receiver<bool>) -> anyhow::Result<()> {
         self.agent.acl.await_in_force().await;
         tokio::select! {
-            never = while_leading(leading, || self.replicate()) => match never {},
-            never = self.share_token() => match never {},
+            never = while_leading(leading, || self.replicate()) => never,
+            never = self.share_token() => never,
         }
     }
 
@@ -162,7 +161,7 @@ impl Replicator {
 
     /// Offers this agent's replication token when it is new, and whenever replication fails: another agent may have
     /// stored an older token, which was then revoked.
-    async fn share_token(&self) -> Infallible {
+    async fn share_token(&self) -> ! {
         let mut shared = Secret::default();
         loop {
             let token = tokio::select! {
@@ -181,7 +180,7 @@ impl Replicator {
         }
     }
 
-    async fn replicate(&self) -> Infallible {
+    async fn replicate(&self) -> ! {
         *self.inner.replication.lock() = ReplicationStatus::default();
         let mut source = Source::default();
         loop {

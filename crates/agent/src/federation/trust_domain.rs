@@ -3,7 +3,6 @@
 //! Each datacenter keeps its own CA and key. The leader of a secondary has the primary sign the public key, and stores
 //! the result as an intermediate. The secondary then signs certificates without the primary.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use corediscover_agent_core::federation::Failure;
@@ -30,10 +29,10 @@ const REQUIREMENTS: &str = "the primary must be reachable and have a CA, and bot
 
 /// Keeps the intermediate up to date while this agent is the leader.
 pub(super) async fn run(agent: AgentHandle, leading: watch::Receiver<bool>) -> anyhow::Result<()> {
-    match while_leading(leading, || lead(&agent)).await {}
+    while_leading(leading, || lead(&agent)).await
 }
 
-async fn lead(agent: &AgentHandle) -> Infallible {
+async fn lead(agent: &AgentHandle) -> ! {
     let mut ca = agent.replica.watch(Topic::Table(ClusterCa::NAME));
     let mut datacenters = agent.replica.watch(Topic::Table(Datacenters::NAME));
     let (mut backoff, mut logged) = (RETRY_FIRST, String::new());

@@ -128,7 +128,7 @@ impl KeyStore {
         let given = encrypt.key.as_ref().map(|key| key.id().to_string());
         let is_order = stored.as_ref().is_none_or(|stored| stored.given != given);
         let secure = settings.acl.settings.secure;
-        let removed = stored.as_ref().map(|stored| stored.removed.clone()).unwrap_or_default();
+        let removed = stored.as_ref().map_or_default(|stored| stored.removed.clone());
         let own = match (stored.as_ref().and_then(|stored| stored.ring.as_ref()), &encrypt.key) {
             (Some(ring), Some(key)) if is_order => {
                 let is_secured = secure || dir.is_some_and(|dir| PolicyFile::was_secured(&*disk, dir));

@@ -128,7 +128,7 @@ impl Oracle {
         let predecessor = predecessor.expect("a predecessor");
         let parent = self.history_of(Some(&predecessor));
         let history = self.histories[parent].succeeded(parent, founded);
-        let survivors = self.survivors.get(&predecessor).map(Vec::as_slice).unwrap_or_default();
+        let survivors = self.survivors.get(&predecessor).map_or_default(Vec::as_slice);
         if let Some(lost) = self.histories[parent].first_lost(&history, survivors) {
             panic!(
                 "entry {lost} is missing from the successor although a survivor had it; logs: {survivors:?}"

@@ -64,7 +64,7 @@ impl World {
 
     /// The indexes of the running machines that the leader has as voters.
     fn voting_machines(&self) -> Vec<usize> {
-        let voters = self.leader().map(|leader| leader.voters).unwrap_or_default();
+        let voters = self.leader().map_or_default(|leader| leader.voters);
         let votes = |machine: &Machine| {
             machine.process.as_ref().is_some_and(|one| voters.contains(&one.part().raft_id))
         };

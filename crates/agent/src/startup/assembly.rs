@@ -155,7 +155,7 @@ pub(crate) fn identity(settings: &Settings, node_id: &str, sockets: &Sockets) ->
 /// `DebugConfig` of `/v1/agent/self`, with Consul's names where they exist. Contains no secrets.
 fn debug_config(settings: &Settings, sockets: &Sockets) -> BTreeMap<String, Value> {
     let gossip = SocketAddr::new(settings.advertise, sockets.gossip.port());
-    let data_dir = settings.data_dir.as_ref().map(|path| path.display().to_string()).unwrap_or_default();
+    let data_dir = settings.data_dir.as_ref().map_or_default(|path| path.display().to_string());
     let port = |port: Option<u16>| json!(port.map_or(-1, i32::from));
     let urls = |schemes: &[&str], addresses: &[SocketAddr]| -> Value {
         schemes

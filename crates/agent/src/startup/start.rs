@@ -212,7 +212,7 @@ async fn bind(node: &ClusterNode) -> anyhow::Result<Bound> {
     let sockets = Sockets {
         gossip: cluster.gossip.address(),
         rpc: cluster.rpc.as_ref().map(rpc::Listener::address).transpose()?,
-        dns: dns.as_ref().map(corediscover_dns::Bound::addresses).unwrap_or_default(),
+        dns: dns.as_ref().map_or_default(corediscover_dns::Bound::addresses),
         http: http.addresses(),
         https: http.https_addresses(),
     };

@@ -20,7 +20,7 @@ pub(super) async fn owner_of(
     file: &ContainerFile,
     wish: Option<&Ownership>,
 ) -> anyhow::Result<Owner> {
-    let wished = wish.map(|wish| Owner { user: wish.user, group: wish.group }).unwrap_or_default();
+    let wished = wish.map_or_default(|wish| Owner { user: wish.user, group: wish.group });
     if wish.is_some_and(|wish| wish.is_fixed) {
         return Ok(wished);
     }

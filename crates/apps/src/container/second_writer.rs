@@ -1,7 +1,6 @@
 //! Keeps the containers of Compose away from the data of a unit. Two database servers on the same files destroy them.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -63,9 +62,9 @@ impl SecondWriters<'_> {
     }
 
     /// Kills each one that starts while the unit's container runs. A clean stop would write to the data.
-    pub(super) async fn kill_on_start(&self, mut log: impl FnMut(&str)) -> Infallible {
+    pub(super) async fn kill_on_start(&self, mut log: impl FnMut(&str)) -> ! {
         if self.stores.owned.is_empty() {
-            return std::future::pending().await;
+            std::future::pending::<!>().await;
         }
         let mut filters = self.filters();
         filters.insert("event".to_owned(), vec!["start".to_owned()]);

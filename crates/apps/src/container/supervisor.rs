@@ -171,7 +171,7 @@ impl<'a> Supervisor<'a> {
         let stopping = async {
             tokio::select! {
                 _ = stop => {}
-                never = second_writers.kill_on_start(|line| self.console.note(line)) => match never {},
+                never = second_writers.kill_on_start(|line| self.console.note(line)) => never,
             }
             is_stopping.set(true);
             if let Some(process) = &process {

@@ -64,7 +64,7 @@ impl JobSummary {
     }
 
     pub(super) fn last_run_cell(&self) -> String {
-        self.report.last.as_ref().map(|run| minute(run.started)).unwrap_or_default()
+        self.report.last.as_ref().map_or_default(|run| minute(run.started))
     }
 
     pub(super) fn result_cell(&self) -> String {
@@ -73,7 +73,7 @@ impl JobSummary {
     }
 
     pub(super) fn next_run_cell(&self) -> String {
-        self.report.next.map(minute).unwrap_or_default()
+        self.report.next.map_or_default(minute)
     }
 
     /// The warning about an overdue or a failed run, and the next command.

@@ -120,7 +120,7 @@ impl PlanRow {
     fn all(plan: &Plan, target: &Target, changes: &BTreeMap<String, Vec<String>>) -> Vec<Self> {
         let rows = plan.services.iter().map(|(name, part)| {
             let service = target.services.get(name);
-            let state = service.map(|service| service.state.clone()).unwrap_or_default();
+            let state = service.map_or_default(|service| service.state.clone());
             Self {
                 service: name.clone(),
                 action: part.action,

@@ -85,7 +85,7 @@ impl Running {
     /// The application as it runs, with those services of the current revision that have no replicas.
     pub fn target(&self, application: &str, record: &Record, snapshot: &Snapshot) -> Target {
         let mut services = self.services(record);
-        let recorded = record.current().map(|current| current.services.clone()).unwrap_or_default();
+        let recorded = record.current().map_or_default(|current| current.services.clone());
         let added: BTreeSet<String> =
             services.keys().filter(|name| !recorded.contains_key(*name)).cloned().collect();
         for (name, state) in recorded.iter().filter(|(name, _)| !self.0.contains_key(*name)) {

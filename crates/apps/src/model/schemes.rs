@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn own_certificates_apply_without_acme() {
-        assert!(secured(&Schemes::default().after_deployment()).is_empty());
+        std::assert_matches!(secured(&Schemes::default().after_deployment())[..], []);
         let report = Report { own_names: ["*.own.example.net".to_owned()].into(), ..Report::default() };
         assert_eq!(
             secured(&Schemes::new(report)),

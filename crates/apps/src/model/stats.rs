@@ -106,11 +106,12 @@ impl StatsRow {
     }
 
     pub fn table(rows: &[Self]) -> String {
-        let percent = |value: Option<f64>| value.map(|value| format!("{value:.2}%")).unwrap_or_default();
+        let percent = |value: Option<f64>| value.map_or_default(|value| format!("{value:.2}%"));
         let pair = |first: Option<u64>, second: Option<u64>| {
             let both = first.zip(second);
-            both.map(|(first, second)| format!("{} / {}", size::format(first), size::format(second)))
-                .unwrap_or_default()
+            both.map_or_default(|(first, second)| {
+                format!("{} / {}", size::format(first), size::format(second))
+            })
         };
         let cells = rows.iter().map(|row| {
             [
@@ -121,7 +122,7 @@ impl StatsRow {
                 percent(row.memory_percent),
                 pair(row.network_received_bytes, row.network_sent_bytes),
                 pair(row.block_read_bytes, row.block_written_bytes),
-                row.pids.map(|count| count.to_string()).unwrap_or_default(),
+                row.pids.map_or_default(|count| count.to_string()),
             ]
         });
         table(

@@ -138,7 +138,7 @@ impl ReplicaRow {
             let nodes: Vec<Option<&String>> = view.current().map(|(node, _)| Some(node)).collect();
             for node in if nodes.is_empty() { vec![None] } else { nodes } {
                 let (mut state, mut reason) = state(&snapshot.overview, &unit, node.map(String::as_str));
-                let report = || node.map(|node| JobReport::of(&view.copies[node].state)).unwrap_or_default();
+                let report = || node.map_or_default(|node| JobReport::of(&view.copies[node].state));
                 let job = description.schedule.as_ref().map(|cron| JobSummary::new(cron, report()));
                 if let Some(job) = job.as_ref().filter(|_| state == "healthy") {
                     JobState { state, reason } = job.state();
@@ -205,8 +205,8 @@ impl ReplicaRow {
                 row.image.clone(),
                 row.machine.clone().unwrap_or_default(),
                 row.endpoints.join(", "),
-                container.uptime_seconds.map(uptime).unwrap_or_default(),
-                container.restarts.map(|count| count.to_string()).unwrap_or_default(),
+                container.uptime_seconds.map_or_default(uptime),
+                container.restarts.map_or_default(|count| count.to_string()),
                 container.last_exit.unwrap_or_default(),
                 row.state_cell(),
             ]

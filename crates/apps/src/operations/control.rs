@@ -141,7 +141,7 @@ impl Controller<'_> {
                 ));
             }
             let words: Vec<String> = counts.iter().map(|(name, count)| format!("{name}={count}")).collect();
-            let commit = record.current().map(|current| current.commit.clone()).unwrap_or_default();
+            let commit = record.current().map_or_default(|current| current.commit.clone());
             Ok(Request { commit, ..Request::new(format!("scale {}", words.join(" ")), target, self.timeout) })
         })
     }

@@ -139,8 +139,7 @@ impl Driver<'_, '_> {
             if shown.awaited.remove(unit).is_some() || is_job(unit) {
                 let mut copies = overview.units.get(unit).into_iter().flat_map(UnitView::current);
                 if is_scheduled(unit) {
-                    let report =
-                        copies.next().map(|(_, copy)| JobReport::of(&copy.state)).unwrap_or_default();
+                    let report = copies.next().map_or_default(|(_, copy)| JobReport::of(&copy.state));
                     let next = report.next.map_or_else(
                         || "its current run finishes with the old version".to_owned(),
                         |time| format!("its next run is at {}", minute(time)),

@@ -53,7 +53,7 @@ pub fn exec(
     let (name, node, _) = running
         .min_by_key(|(name, node, _)| progress(overview, &name.unit(), Some(node), true))
         .ok_or_else(|| {
-            let which = index.map(|index| format!(" with the number {index}")).unwrap_or_default();
+            let which = index.map_or_default(|index| format!(" with the number {index}"));
             let advice = if stopped_services(application, &snapshot).contains(service) {
                 format!("it is stopped; run `corediscover app start {service}`")
             } else {

@@ -98,7 +98,7 @@ impl Forwarding<'_> {
         let (name, number, node) = copies
             .min_by_key(|(name, _, node)| progress(overview, &name.unit(), Some(node), true))
             .ok_or_else(|| {
-                let which = index.map(|index| format!(" with the number {index}")).unwrap_or_default();
+                let which = index.map_or_default(|index| format!(" with the number {index}"));
                 fault(
                     format!("{service} has no running replica{which}"),
                     "`corediscover app ps` shows the reason",

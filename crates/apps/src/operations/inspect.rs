@@ -49,7 +49,7 @@ pub fn list(access: &Access, reporter: &mut Reporter<'_>) -> anyhow::Result<u8> 
             count => format!("{ready}/{total}, {count} stopped"),
         };
         let revision = last.map(|last| last.number);
-        let number = revision.map(|number| number.to_string()).unwrap_or_default();
+        let number = revision.map_or_default(|number| number.to_string());
         rows.push([name.to_owned(), names.join(","), healthy, number, outcome.to_owned()]);
         documents.push(json!({"application": name, "services": names, "healthy": ready, "replicas": total, "stopped": stopped.len(), "revision": revision, "outcome": outcome}));
     }

@@ -206,12 +206,8 @@ impl Checked {
 
     /// One line for each URL and port.
     fn endpoints(&self, remote: &Remote<'_>, schemes: &Schemes) -> Vec<String> {
-        let address = remote
-            .nodes(&self.snapshot.overview)
-            .values()
-            .next()
-            .map(|machine| machine.ip())
-            .unwrap_or_default();
+        let address =
+            remote.nodes(&self.snapshot.overview).values().next().map_or_default(|machine| machine.ip());
         let host = &if address.contains(':') { format!("[{address}]") } else { address };
         let lines = self.revision.services.iter().flat_map(|(name, state)| {
             let mut endpoints = state.endpoints.clone();

@@ -49,7 +49,7 @@ fn machine() -> Facts {
 fn with_files(mut facts: Facts, files: &[(&str, &str)]) -> Facts {
     facts.files = files
         .iter()
-        .map(|(path, text)| ((*path).to_owned(), Some(parse(text)).filter(|_| !text.is_empty())))
+        .map(|(path, text)| ((*path).to_owned(), (!text.is_empty()).then_some(parse(text))))
         .collect();
     facts
 }

@@ -201,7 +201,7 @@ pub fn fuzz_event(status: u16, body: &[u8]) {
     match read(status, body) {
         Ok(ParsedResponse::Done(event)) => drop(event.is_news()),
         Ok(ParsedResponse::Refused(fault)) => {
-            assert!(!corediscover_host::hint::report(&fault.error("/p")).is_empty());
+            assert_ne!(corediscover_host::hint::report(&fault.error("/p")), "");
         }
         Ok(ParsedResponse::Empty | ParsedResponse::Foreign) | Err(_) => {}
     }

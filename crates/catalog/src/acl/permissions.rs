@@ -195,7 +195,7 @@ impl Permissions {
             return (Vec::new(), vec![""]);
         }
         let names = self.0.rules.0.get(&kind);
-        names.map(|names| (matching(&names.exact, reads), matching(&names.prefix, reads))).unwrap_or_default()
+        names.map_or_default(|names| (matching(&names.exact, reads), matching(&names.prefix, reads)))
     }
 
     /// Whether a request may have this access to a resource.

@@ -108,7 +108,7 @@ impl Acme {
         Bundle {
             enabled: self.settings.is_on(),
             registered: self.proxies.contains_key(&node.to_ascii_lowercase()),
-            thumbprint: self.current_account().map(|account| account.thumbprint.clone()).unwrap_or_default(),
+            thumbprint: self.current_account().map_or_default(|account| account.thumbprint.clone()),
             hosts: self.covered().map(|(name, host)| (name.clone(), pem(host))).collect(),
             tokens: None,
         }

@@ -163,7 +163,7 @@ impl Alerts {
                 }
             }
             AlertCommand::DeliveryFailed(failure) => {
-                self.delivery_failure = Some(failure.clone()).filter(|_| !self.queue.is_empty());
+                self.delivery_failure = (!self.queue.is_empty()).then_some(failure.clone());
             }
             AlertCommand::Heartbeat(failure) => {
                 let has_heartbeat = self.active().is_some_and(|settings| settings.heartbeat.is_some());

@@ -162,9 +162,9 @@ fn mesh(mut proxy: Option<Value>, connect: Option<&Value>, locality: Option<&Val
         proxy.entry("Expose").or_insert(Value::Object(Map::new()));
     }
     Mesh {
-        proxy: proxy.as_ref().map(text).unwrap_or_default(),
-        connect: connect.map(text).unwrap_or_default(),
-        locality: locality.map(text).unwrap_or_default(),
+        proxy: proxy.as_ref().map_or_default(text),
+        connect: connect.map_or_default(text),
+        locality: locality.map_or_default(text),
     }
 }
 

@@ -234,7 +234,10 @@ mod tests {
         .unwrap();
         let ids: Vec<_> = registration.checks.iter().map(|check| check.check_id.as_str()).collect();
         assert_eq!(ids, ["service:web:1", "service:web:2", "own", "up"]);
-        assert!(decode_service(&json!({"Name": "web", "Check": {"TTL": ""}})).unwrap().checks.is_empty());
+        std::assert_matches!(
+            decode_service(&json!({"Name": "web", "Check": {"TTL": ""}})).unwrap().checks[..],
+            []
+        );
     }
 
     #[test]

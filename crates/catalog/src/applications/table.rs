@@ -83,7 +83,7 @@ impl Applications {
         let before = next.applications.remove(application).unwrap_or_default();
         let mut services = Services::new();
         for (name, definition) in definitions {
-            let mut addresses = before.get(name).map(|service| service.addresses.clone()).unwrap_or_default();
+            let mut addresses = before.get(name).map_or_default(|service| service.addresses.clone());
             // A network that was set up again may have another subnet.
             addresses.retain(|name, held| {
                 definition.names.contains_key(name)

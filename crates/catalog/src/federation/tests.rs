@@ -162,7 +162,7 @@ fn a_delayed_copy_does_not_revive_a_revoked_token() {
     delete_token(&mut primary, "a");
     replicate(&primary, &mut secondary);
     assert_eq!(apply(&mut secondary, delayed), Reply::Bool(false));
-    assert!(secrets(&secondary).is_empty());
+    std::assert_matches!(secrets(&secondary)[..], []);
 }
 
 #[test]

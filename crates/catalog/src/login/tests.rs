@@ -128,7 +128,7 @@ fn every_bind_type_grants_its_interpolated_name() {
         ["web", "web"]
     );
     assert_eq!([&grants.node_identities[0].node_name, &grants.node_identities[0].datacenter], ["n-7", "dc1"]);
-    assert!(bindings(&catalog, "db").unwrap().roles.is_empty());
+    std::assert_matches!(bindings(&catalog, "db").unwrap().roles[..], []);
 }
 
 #[test]

@@ -83,7 +83,7 @@ impl Field {
         let named = (first..=last).zip(words).find(|(_, word)| word.eq_ignore_ascii_case(text));
         let value = named.map(|(value, _)| value).or_else(|| number(text));
         value.filter(|value| (first..=last).contains(value)).ok_or_else(|| {
-            let names = words.first().map(|word| format!(" or a name such as {word}")).unwrap_or_default();
+            let names = words.first().map_or_default(|word| format!(" or a name such as {word}"));
             error(
                 format!("{text:?} is not a valid {name}"),
                 format!(

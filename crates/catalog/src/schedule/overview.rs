@@ -290,7 +290,7 @@ fn machine_view(machine: &Machine) -> MachineView {
     let report = &machine.report;
     MachineView {
         machine_id: report.machine_id.clone(),
-        address: report.address.map(|address| address.ip().to_string()).unwrap_or_default(),
+        address: report.address.map_or_default(|address| address.ip().to_string()),
         presence: machine.presence,
         drain: machine.drain,
         metadata: report.metadata.clone(),

@@ -137,7 +137,7 @@ mod tests {
         assert_eq!((ids(&rows, "web"), ids(&rows, "")), (vec!["a".to_owned()], vec!["b".to_owned()]));
         assert_eq!(ids(&rows, "db"), ["c", "d"]);
         rows.remove("a");
-        assert!(ids(&rows, "web").is_empty());
+        std::assert_matches!(ids(&rows, "web")[..], []);
         assert_eq!(
             rows,
             rows.iter().cloned().collect::<CheckRows>(),

@@ -118,8 +118,8 @@ impl Catalog {
     fn put_part(&mut self, key: Key, new: Option<NodeRow>, now: &Self) {
         let old = self.nodes.get(&key).cloned();
         let (had, has) = (old.as_deref(), new.as_ref());
-        let services = |row: Option<&NodeRow>| row.map(|row| row.services.clone()).unwrap_or_default();
-        let checks = |row: Option<&NodeRow>| row.map(|row| row.checks.clone()).unwrap_or_default();
+        let services = |row: Option<&NodeRow>| row.map_or_default(|row| row.services.clone());
+        let checks = |row: Option<&NodeRow>| row.map_or_default(|row| row.checks.clone());
         let is_same_node = had.map(|row| &row.node) == has.map(|row| &row.node);
         let has_same_services = services(had) == services(has);
         let has_same_checks = checks(had) == checks(has);

@@ -75,8 +75,7 @@ impl GossipPort {
         let Self { blocked, port, only_other } = self;
         let or = only_other
             .as_ref()
-            .map(|other| format!(". The cause may also be the firewall of {other}"))
-            .unwrap_or_default();
+            .map_or_default(|other| format!(". The cause may also be the firewall of {other}"));
         format!(
             "{node} is cut off from gossip: its firewall drops {blocked} packets for port {port} (UDP and TCP){or}"
         )

@@ -207,7 +207,7 @@ fn catalog_tags_are_adopted_only_with_enable_tag_override() {
     };
     assert_eq!(adopted(true, &["other"]), [("web".to_owned(), vec!["theirs".to_owned()])]);
     assert!(adopted(true, &["web"]).is_empty(), "a new registration overrides the catalog's tags");
-    assert!(adopted(false, &[]).is_empty());
+    std::assert_matches!(adopted(false, &[])[..], []);
 }
 
 #[test]

@@ -65,7 +65,7 @@ pub(super) fn report(facts: &Facts<'_>, services: &[UnitName<'_>]) -> SubjectRep
         }
         chains.extend(found.iter().map(|found| chain::of_instance(facts, found, &LookupKind::Service(None))));
     }
-    let subject = services.first().map(UnitName::catalog_name).unwrap_or_default();
+    let subject = services.first().map_or_default(UnitName::catalog_name);
     SubjectReport { kind: Kind::Service, subject, summary: sentences.join("; "), chains }
 }
 

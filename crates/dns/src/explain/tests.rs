@@ -213,7 +213,7 @@ fn loopback_address_and_stale_replica_produce_warnings() {
     let local = world.explain("local");
     assert_eq!(doubts(&local), ["clients get 127.0.0.1, which other machines cannot reach"]);
     assert!(local.chains[0].in_dns);
-    assert!(doubts(&world.explain("print")).is_empty());
+    std::assert_matches!(doubts(&world.explain("print"))[..], []);
     world.is_current = false;
     let old = doubts(&world.explain("print"));
     assert!(old[0].contains("last had contact with a leader 3 minutes ago"), "{old:?}");

@@ -253,7 +253,7 @@ impl Installation {
     /// returns the originals.
     pub fn etcd_secrets(&self) -> Vec<PathBuf> {
         let Some(etcd) = &self.etcd else { return Vec::new() };
-        let unit = self.unit(AGENT).map(|unit| command_line::commands(&unit.texts())).unwrap_or_default();
+        let unit = self.unit(AGENT).map_or_default(|unit| command_line::commands(&unit.texts()));
         let original = |copy: &Path| {
             unit.iter().find_map(|command| match &command.words[..] {
                 [.., original, last] if Path::new(last) == copy => Some(PathBuf::from(original)),

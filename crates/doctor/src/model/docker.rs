@@ -250,7 +250,7 @@ mod tests {
         assert!(judge(&Facts { engine: Engine::Denied, ..facts() }).not_checked[0].contains("root"));
         let none =
             Facts { socket: None, installed: false, needed: false, engine: Engine::Stopped, ..facts() };
-        assert!(judge(&none).findings.is_empty());
+        std::assert_matches!(judge(&none).findings[..], []);
         assert!(symptom(&Facts { needed: true, ..none }).contains("not installed"));
     }
 }

@@ -326,7 +326,7 @@ mod tests {
         let fix = judge(&facts(missing.clone())).findings[0].fix.clone();
         let enable = format!(" && systemctl daemon-reload && systemctl enable --now {}", names.join(" "));
         assert!(fix.ends_with(&enable), "{fix}");
-        assert!(judge(&Facts { agent_answers: true, ..facts(missing) }).findings.is_empty());
+        std::assert_matches!(judge(&Facts { agent_answers: true, ..facts(missing) }).findings[..], []);
         let one = judge(&facts(read(&text(AGENT, ""))));
         assert_eq!(one.findings.len(), 3, "{one:?}");
     }

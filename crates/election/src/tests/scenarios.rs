@@ -21,7 +21,7 @@ fn every_scenario_has_the_expected_transcript() {
     let update = std::env::var_os("UPDATE_EXPECT").is_some();
     let mut files: Vec<_> = std::fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.sort();
-    assert!(!files.is_empty());
+    std::assert_matches!(files[..], [_, ..]);
     for file in files {
         let written = std::fs::read_to_string(&file).unwrap();
         let rendered =

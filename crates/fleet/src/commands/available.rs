@@ -107,6 +107,6 @@ fn read_membership(machine: &Machine, entry: Option<&Entry>) -> Membership {
         view,
         overview: overview.flatten(),
         cluster_id: entry.map(|entry| entry.id.clone()).filter(|id| !id.is_empty()),
-        nodes: entry.map(|entry| entry.nodes.clone()).unwrap_or_default(),
+        nodes: entry.map_or_default(|entry| entry.nodes.clone()),
     }
 }

@@ -90,7 +90,7 @@ fn keep(bytes: &[u8], catalog: &Catalog) -> anyhow::Result<PathBuf> {
     let state = variable("XDG_STATE_HOME")
         .or_else(|| Some(variable("HOME")?.join(".local/state")))
         .unwrap_or_default();
-    let mut cluster = catalog.cluster().map(ToString::to_string).unwrap_or_default();
+    let mut cluster = catalog.cluster().map_or_default(ToString::to_string);
     cluster.retain(|character| character.is_ascii_alphanumeric() || character == '-');
     let directory = state.join("corediscover").join(directory::NAME).join(cluster);
     create_private_folder(&directory)?;

@@ -86,7 +86,7 @@ impl Binaries {
     /// The content of the machine's binary. It is empty if there is none, which [`Binaries::require`] rules out
     /// for the machines that get an upload.
     pub(super) fn content_for(&self, machine: &Machine) -> &[u8] {
-        self.of(machine).map(|binary| binary.content.as_slice()).unwrap_or_default()
+        self.of(machine).map_or_default(|binary| binary.content.as_slice())
     }
 
     /// Checks that there is a binary for each of these machines.

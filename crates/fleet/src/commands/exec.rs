@@ -68,7 +68,7 @@ pub fn run(machines: &MachineOptions, options: &Options, output: &mut dyn Consol
         if !exists {
             return unknown_unit().context(name);
         }
-        let place = options.machine.as_ref().map(|machine| format!(" on {machine}")).unwrap_or_default();
+        let place = options.machine.as_ref().map_or_default(|machine| format!(" on {machine}"));
         fault(
             format!("{name} is not running{place}"),
             "`corediscover fleet status` shows where units run or why they do not, and `corediscover fleet start` starts one",

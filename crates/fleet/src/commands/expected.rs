@@ -172,7 +172,7 @@ impl ExpectedCluster {
         if reported.as_ref().is_some_and(|reported| !reported.matches(entry)) {
             return Err(self.conflict("the selected machines belong to another cluster"));
         }
-        let members = reported.map(|reported| reported.machine_ids).unwrap_or_default();
+        let members = reported.map_or_default(|reported| reported.machine_ids);
         let is_member = |machine: &Reached<'_>| {
             is_remembered(machine) || members.iter().any(|id| id == machine.machine_id)
         };

@@ -313,7 +313,7 @@ impl MachineOptions {
 
 fn usual_keys() -> Vec<PathBuf> {
     let in_home = |home| USUAL_KEYS.map(|name| Path::new(&home).join(".ssh").join(name)).to_vec();
-    std::env::var_os("HOME").map(in_home).unwrap_or_default()
+    std::env::var_os("HOME").map_or_default(in_home)
 }
 
 /// Returns the local user name, which is the default login. Returns an empty string if neither the

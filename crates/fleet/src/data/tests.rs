@@ -89,7 +89,7 @@ fn every_kind_of_file_survives() {
         let result = rustix::fs::setxattr(fixture.path(name), key, &acl, XattrFlags::empty());
         assert!(matches!(result, Ok(()) | Err(Errno::NOTSUP)), "{result:?}");
     }
-    assert!(fixture.copy(fixture.target()).is_empty());
+    std::assert_matches!(fixture.copy(fixture.target())[..], []);
     let list =
         |top| fixture.shell(&format!("find {top} ! -type s -printf '%P %M %U %G %T@ %l\n' | LC_ALL=C sort"));
     assert_eq!(list("from"), list("to"));

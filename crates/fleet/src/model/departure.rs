@@ -56,7 +56,7 @@ pub struct Leaving<'a> {
 
 impl Leaving<'_> {
     fn members(&self) -> impl Iterator<Item = (&str, &str)> {
-        let members = self.status["members"].as_array().map(Vec::as_slice).unwrap_or_default();
+        let members = self.status["members"].as_array().map_or_default(Vec::as_slice);
         // A failed member may only be rebooting, and then still needs its servers.
         let remaining =
             members.iter().filter(|member| member["status"] == "alive" || member["status"] == "failed");

@@ -47,7 +47,7 @@ pub fn snapshot_sources(machines: &[Leaving<'_>], has_log: &[bool]) -> Vec<usize
 }
 
 fn members(status: &Value) -> &[Value] {
-    status["members"].as_array().map(Vec::as_slice).unwrap_or_default()
+    status["members"].as_array().map_or_default(Vec::as_slice)
 }
 
 fn role<'a>(status: &'a Value, name: &str) -> Option<&'a str> {

@@ -189,7 +189,7 @@ pub(crate) fn missing_supplies(saved: &Schedule, overview: &Overview) -> Vec<Str
             steps.push(format!("{label} waits for its data, which was on {}. {remedy}", pin.node));
         }
         let references =
-            saved.units.get(name).map(|unit| named_references(name, &unit.signed.text)).unwrap_or_default();
+            saved.units.get(name).map_or_default(|unit| named_references(name, &unit.signed.text));
         let lost: Vec<_> =
             references.into_iter().filter(|reference| overview.is_image_lost(reference)).collect();
         let has_other_cause = lost.is_empty() && !overview.pins.contains_key(name) && unit.copies.is_empty();

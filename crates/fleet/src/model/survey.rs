@@ -212,7 +212,7 @@ fn parse_unit<'a>(file: &Field<'a>, state: Option<&Field<'_>>) -> Option<(&'a st
         active: String::new(),
         sub: String::new(),
     };
-    unit.set_state(&state.map(Field::text).unwrap_or_default());
+    unit.set_state(&state.map_or_default(Field::text));
     Some((kind, unit))
 }
 

@@ -48,7 +48,7 @@ impl Api {
             cache_control: request.cache_control.clone(),
             body: Some(request.body.clone()),
             token: self.agent.acl.token_to_forward(request.caller.secret().clone()),
-            wait: Some(request.wait()?).filter(|_| request.may_wait()).unwrap_or(Duration::ZERO),
+            wait: request.wait().map(|wait| if request.may_wait() { wait } else { Duration::ZERO })?,
             node: request.node(&self.agent.identity).to_owned(),
             hops: hops + 1,
         })

@@ -18,7 +18,7 @@ impl Api {
             method: route.method,
             route: route.path,
             peer: *peer,
-            user_agent: headers.get(USER_AGENT).map(HeaderValue::as_bytes).unwrap_or_default(),
+            user_agent: headers.get(USER_AGENT).map_or_default(HeaderValue::as_bytes),
         })
     }
 

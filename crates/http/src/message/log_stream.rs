@@ -1,6 +1,5 @@
 //! The response body that streams the agent's log.
 
-use std::convert::Infallible;
 use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -24,12 +23,12 @@ impl fmt::Debug for Lines {
 
 impl Body for Lines {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = !;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, !>>> {
         if self.end.as_mut().poll(context).is_ready() {
             return Poll::Ready(None);
         }

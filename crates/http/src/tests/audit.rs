@@ -138,7 +138,7 @@ async fn watch_on_an_empty_prefix_is_listed_when_the_audit_begins_and_after_it_i
     let auditing = async {
         let is_listed = || needs(&subject).concat().ends_with(r#"key:read on "app/*""#);
         until("the query waits", || subject.replica.watched_topics() > 0).await;
-        assert!(needs(&subject).is_empty());
+        std::assert_matches!(needs(&subject)[..], []);
         subject.acl.force_mode(SecurityMode::Audit);
         until("the query is listed", is_listed).await;
         subject.manage("DELETE", "/v1/agent/audit", "").await;

@@ -5,7 +5,6 @@
 //! query's handler is kept. When the handler completes, hyper gets the socket again, with a stand-in request
 //! prepended to any data that the client has sent since.
 
-use std::convert::Infallible;
 use std::io::IoSlice;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -150,7 +149,7 @@ impl Shared {
         self: Arc<Self>,
         request: Request<Incoming>,
         may_park: bool,
-    ) -> Result<Response<TrackedBody>, Infallible> {
+    ) -> Result<Response<TrackedBody>, !> {
         let response = self.response.lock().take();
         let response = match response {
             Some(response) => response,

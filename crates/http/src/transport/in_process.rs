@@ -87,7 +87,7 @@ impl InProcessApi {
             let (head, body) = response.into_response().into_parts();
             let index =
                 head.headers.get("x-consul-index").and_then(|index| index.to_str().ok()?.parse().ok());
-            let body = body.collect().await.map(Collected::to_bytes).unwrap_or_default();
+            let body = body.collect().await.map_or_default(Collected::to_bytes);
             InsideReply { status: head.status.as_u16(), index, body }
         })
     }

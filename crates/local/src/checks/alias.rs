@@ -1,7 +1,6 @@
 //! Alias checks that refer to another node. Their status is read from the agent's catalog replica, with the
 //! permissions of the check's token.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use corediscover_agent_core::acl::{Caller, Denied};
@@ -17,7 +16,7 @@ use super::{CheckResult, Probe};
 const TOKEN_INTERVAL: Duration = Duration::from_millis(1024);
 
 /// Reports the health of a service (or of the node, if `service` is empty), and then every change to it.
-pub(super) async fn follow(probe: &Probe, node: &str, service: &str) -> Infallible {
+pub(super) async fn follow(probe: &Probe, node: &str, service: &str) -> ! {
     let replica = &probe.tools.replica;
     let mut checks = replica.watch(Topic::Checks);
     let mut services = replica.watch(Topic::Node(key_of(node)));

@@ -19,7 +19,6 @@ mod tests;
 mod udp;
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -166,7 +165,7 @@ impl Runner {
         self.spawner.start_short("check", async move {
             tokio::select! {
                 () = end.cancelled() => {}
-                never = probe.run() => match never {},
+                never = probe.run() => never,
             }
         });
     }
@@ -180,9 +179,9 @@ struct Probe {
 }
 
 impl Probe {
-    async fn run(&self) -> Infallible {
+    async fn run(&self) -> ! {
         if let CheckKind::Alias { node, service } = &self.order.definition.kind {
-            return alias::follow(self, node, service).await;
+            alias::follow(self, node, service).await;
         }
         self.repeat().await
     }
@@ -206,7 +205,7 @@ impl Probe {
     /// Runs the check repeatedly. The first run is delayed by a random fraction of the interval, to spread
     /// out checks that were registered together. If the first run must happen soon, the second run gets that
     /// random delay instead. The interval is measured from the end of a run.
-    async fn repeat(&self) -> Infallible {
+    async fn repeat(&self) -> ! {
         let interval = self.order.definition.interval.max(INTERVAL_MIN);
         let first_within = if self.order.soon { interval.min(SOON) } else { interval };
         let mut thresholds = Thresholds::new(&self.order.definition);

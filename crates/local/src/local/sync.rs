@@ -48,7 +48,7 @@ pub(super) async fn run(
     tokio::select! {
         () = stop.cancelled() => return Ok(()),
         () = quiet.cancelled() => {}
-        never = follow(&sync) => match never {},
+        never = follow(&sync) => never,
     }
     stop.cancelled().await;
     Ok(())
@@ -62,7 +62,7 @@ struct Sync {
     compared: Mutex<Compared>,
 }
 
-async fn follow(sync: &Sync) -> std::convert::Infallible {
+async fn follow(sync: &Sync) -> ! {
     let mut rows = sync.replica.watch(Topic::Node(key_of(&sync.shared.node.node)));
     let mut full_at = Instant::now();
     let mut compare_at: Option<Instant> = None;

@@ -58,10 +58,7 @@ impl MockLog {
     /// The services of our node in the catalog.
     fn services(&self) -> Vec<String> {
         let catalog = self.replica.snapshot();
-        catalog
-            .node("m1")
-            .map(|row| row.services.keys().map(ToString::to_string).collect())
-            .unwrap_or_default()
+        catalog.node("m1").map_or_default(|row| row.services.keys().map(ToString::to_string).collect())
     }
 
     /// Status and output of a check of our node in the catalog.
@@ -229,7 +226,7 @@ async fn without_a_leader_registrations_are_synchronised_later() {
     agent.machine.lose_leader(true);
     agent.local.register_service(service("web-1", vec![])).await.unwrap();
     tokio::time::sleep(Duration::from_mins(1)).await;
-    assert!(agent.machine.services().is_empty());
+    std::assert_matches!(agent.machine.services()[..], []);
     assert!(agent.local.is_sync_pending());
     agent.machine.lose_leader(false);
     // The maximum backoff is 15 s.
@@ -402,7 +399,7 @@ async fn registering_again_restarts_the_deregister_critical_timer() {
     tokio::time::sleep(Duration::from_secs(45)).await;
     assert_eq!(agent.machine.services(), ["web-1"]);
     tokio::time::sleep(Duration::from_mins(1)).await;
-    assert!(agent.machine.services().is_empty());
+    std::assert_matches!(agent.machine.services()[..], []);
     agent.stop().await;
 }
 
@@ -867,7 +864,7 @@ async fn sync_retries_a_service_whose_token_could_not_be_resolved() {
     let with = ServiceRegistration { token: Secret::from(MANAGEMENT), ..service("with", vec![]) };
     agent.local.register_service(with).await.unwrap();
     tokio::time::sleep(Duration::from_secs(10)).await;
-    assert!(agent.machine.services().is_empty());
+    std::assert_matches!(agent.machine.services()[..], []);
     agent.machine.lose_leader(false);
     // The maximum backoff is 15 s, and the next full sync is a minute after the first.
     tokio::time::sleep(Duration::from_secs(16)).await;

@@ -120,8 +120,7 @@ impl Listing {
 
     /// The commands that give this cluster exactly these rows for the node.
     fn write(&self, new: &NodeRows) -> Vec<Command> {
-        let old =
-            self.0.get(&key_of(new.name())).map(|old| copy(old, new.name().to_owned())).unwrap_or_default();
+        let old = self.0.get(&key_of(new.name())).map_or_default(|old| copy(old, new.name().to_owned()));
         let services = new.services.iter().map(|(id, rows)| (rows, old.services.get(id)));
         let changed = std::iter::once((&new.own, Some(&old.own)))
             .chain(services)

@@ -238,8 +238,8 @@ impl Routing {
             .filter(|(destination, _)| destination.prefix_len() >= SPECIFIC_PREFIX_MIN)
             .filter(|(destination, _)| destination.contains(&range) || range.contains(destination))
             .min_by_key(|(destination, _)| destination.prefix_len())?;
-        let device = route.dev.as_ref().map(|device| format!(" on {device}")).unwrap_or_default();
-        let table = route.table.as_ref().map(|table| format!(" table {table}")).unwrap_or_default();
+        let device = route.dev.as_ref().map_or_default(|device| format!(" on {device}"));
+        let table = route.table.as_ref().map_or_default(|table| format!(" table {table}"));
         Some(Problem {
             kind: ProblemKind::Overlap,
             message: format!(

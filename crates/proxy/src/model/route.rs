@@ -86,7 +86,7 @@ impl fmt::Display for Route {
             Self::Name(name) => write!(out, "{name}.*/"),
             Self::Port(port) => write!(out, ":{port}"),
             Self::Url { host, port, path } => {
-                let port = port.map(|port| format!(":{port}")).unwrap_or_default();
+                let port = port.map_or_default(|port| format!(":{port}"));
                 write!(out, "{host}{port}{}", if path.is_empty() { "/" } else { path })
             }
         }

@@ -1,7 +1,6 @@
 //! Raft's async runtime in tests: tokio, except that random numbers come from this thread's simulation, if
 //! there is one, and tasks stop with the simulated process that spawned them.
 
-use std::convert::Infallible;
 use std::future::Future;
 use std::time::Duration;
 
@@ -18,18 +17,18 @@ pub(crate) struct Runtime;
 pub(crate) struct TestRng;
 
 impl TryRng for TestRng {
-    type Error = Infallible;
+    type Error = !;
 
-    fn try_next_u32(&mut self) -> Result<u32, Infallible> {
+    fn try_next_u32(&mut self) -> Result<u32, !> {
         self.try_next_u64().map(|number| u32::try_from(number >> 32).expect("32 bits remain"))
     }
 
-    fn try_next_u64(&mut self) -> Result<u64, Infallible> {
+    fn try_next_u64(&mut self) -> Result<u64, !> {
         let bits = running::bits().map(|bits| u64::try_from(bits >> 64).expect("64 bits remain"));
         Ok(bits.unwrap_or_else(rand::random))
     }
 
-    fn try_fill_bytes(&mut self, to: &mut [u8]) -> Result<(), Infallible> {
+    fn try_fill_bytes(&mut self, to: &mut [u8]) -> Result<(), !> {
         for chunk in to.chunks_mut(8) {
             chunk.copy_from_slice(&self.try_next_u64()?.to_le_bytes()[..chunk.len()]);
         }

@@ -256,9 +256,9 @@ async fn restarted_client_serves_its_saved_replica_and_never_mixes_clusters() {
     strange.state.lock().catalog = catalog;
     let elsewhere = strange.start(&tasks, other.clone()).await;
     let (_client, replica, _servers) = open(&tasks, Some(data.path()), Some(other), vec![address, elsewhere]);
-    assert!(names(&replica).is_empty());
+    std::assert_matches!(names(&replica)[..], []);
     until("the snapshot of the other cluster", || replica.load().cluster().is_some()).await;
-    assert!(names(&replica).is_empty());
+    std::assert_matches!(names(&replica)[..], []);
     assert_eq!(strange.state.lock().questions, [None]);
 }
 

@@ -227,7 +227,7 @@ impl Encryption {
                 return;
             }
         };
-        let text = error.map(ToString::to_string).unwrap_or_default();
+        let text = error.map_or_default(ToString::to_string);
         let mut complaints = self.0.complaints.lock();
         if complaints.get(&other) == Some(&text) {
             return;

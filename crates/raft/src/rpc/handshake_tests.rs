@@ -152,7 +152,7 @@ fn with_certificate(own: &Signer, incoming: bool, outgoing: Option<&str>) -> Lin
         enrolling: None,
         is_automatic: false,
         connecting: tls::connecting(trust, Some(identity.clone())).unwrap(),
-        listening: Some(tls::listening(identity, Some(authorities).filter(|_| incoming)).unwrap()),
+        listening: Some(tls::listening(identity, incoming.then_some(authorities)).unwrap()),
         server_name: outgoing.filter(|name| !name.is_empty()).map(|name| name.to_owned().try_into().unwrap()),
         verify_incoming: incoming,
         verify_outgoing: outgoing.is_some(),

@@ -195,6 +195,6 @@ mod tests {
         };
         assert_eq!(names(&["web:2", "app:1"], &["app@sha256:1"]), ["app:1", "web:2"]);
         assert_eq!(names(&["<none>:<none>"], &["app@sha256:1"]), ["app@sha256:1"]);
-        assert!(names(&[], &["<none>@<none>"]).is_empty());
+        std::assert_matches!(names(&[], &["<none>@<none>"])[..], []);
     }
 }

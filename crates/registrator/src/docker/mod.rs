@@ -135,7 +135,7 @@ impl DockerEngine {
         }
         swarm::add_service(&self.docker, &mut facts).await?;
         if is_id_of(&facts.image, &image_id) {
-            let tags = self.image(&image_id).await?.map(names_of).unwrap_or_default();
+            let tags = self.image(&image_id).await?.map_or_default(names_of);
             // A short name such as `cafe` may happen to be a prefix of the id.
             let is_name =
                 tags.iter().any(|tag| tag.rsplit_once(':').is_some_and(|(name, _)| name == facts.image));

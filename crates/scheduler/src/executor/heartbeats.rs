@@ -1,6 +1,5 @@
 //! Sends the machine's reports to the leader, and receives its plan and its lease.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,7 +35,7 @@ pub(super) async fn send(
     client: &Client,
     reports: watch::Receiver<Option<Report>>,
     contact: watch::Sender<Contact>,
-) -> Infallible {
+) -> ! {
     let table_changed = Notify::new();
     tokio::select! {
         never = follow_table(client, &table_changed) => never,
@@ -45,7 +44,7 @@ pub(super) async fn send(
 }
 
 /// The plan arrives only with a heartbeat, so errors merely delay it. The heartbeats log them.
-async fn follow_table(client: &Client, changed: &Notify) -> Infallible {
+async fn follow_table(client: &Client, changed: &Notify) -> ! {
     let (mut index, wait) = (0, format!("{}s", INDEX_WAIT.as_secs()));
     loop {
         let last = index.to_string();
@@ -67,7 +66,7 @@ async fn repeat(
     mut reports: watch::Receiver<Option<Report>>,
     contact: watch::Sender<Contact>,
     table_changed: &Notify,
-) -> Infallible {
+) -> ! {
     let mut log = ErrorLog::default();
     loop {
         let (sent, report) = (Instant::now(), reports.borrow_and_update().clone());

@@ -1,7 +1,6 @@
 //! Finds out in the background which of the cluster's images the machine has.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
 
@@ -24,7 +23,7 @@ pub(super) async fn follow(
     list: &ImageList,
     mut contacts: watch::Receiver<Contact>,
     present: watch::Sender<BTreeSet<String>>,
-) -> Infallible {
+) -> ! {
     let (mut listed_epoch, mut scanner) = (None, Scanner::default());
     loop {
         let epoch = contacts.borrow_and_update().plan.as_ref().map(|plan| plan.epoch);

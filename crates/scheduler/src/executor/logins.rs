@@ -63,8 +63,9 @@ pub(super) fn environment(unit: &SignedUnit) -> Vec<String> {
         .filter(|digest| digest.bytes().all(|byte| byte.is_ascii_hexdigit()))
         .map(|digest| format!("{DIRECTORY}/{LOGINS}/{digest}"))
         .filter(|path| Path::new(path).join(ATTACHED_FILE).exists())
-        .map(|path| vec![format!("DOCKER_CONFIG={path}"), format!("REGISTRY_AUTH_FILE={path}/{PODMAN_FILE}")])
-        .unwrap_or_default()
+        .map_or_default(|path| {
+            vec![format!("DOCKER_CONFIG={path}"), format!("REGISTRY_AUTH_FILE={path}/{PODMAN_FILE}")]
+        })
 }
 
 pub(super) fn install(

@@ -213,7 +213,7 @@ impl<'a> Machine<'a> {
             return Ok(());
         }
         let is_first = self.checked.is_none();
-        let known = self.checked.take().map(|last| last.refusals).unwrap_or_default();
+        let known = self.checked.take().map_or_default(|last| last.refusals);
         self.trust.join(&plan.cluster)?;
         let assignments: BTreeMap<String, Assignment> =
             plan.units.iter().map(|one| (one.unit.name.clone(), one.clone())).collect();
@@ -297,7 +297,7 @@ impl<'a> Machine<'a> {
     fn start_image_jobs(&mut self) {
         let puller = |request: &ImageRequest| {
             let assignment = self.checked.as_ref().and_then(|checked| checked.assignments.get(&request.unit));
-            let environment = assignment.map(|next| logins::environment(&next.unit)).unwrap_or_default();
+            let environment = assignment.map_or_default(|next| logins::environment(&next.unit));
             let receipt = assignment.and_then(|next| super::images::receipt_of(&next.unit));
             Puller { list: self.image_list.clone(), environment, receipt }
         };
@@ -309,8 +309,7 @@ impl<'a> Machine<'a> {
     async fn apply(&mut self, read_lease_end: impl Fn() -> Option<Instant>) -> anyhow::Result<()> {
         self.finish_image_jobs();
         let refusals = self.refusals();
-        let mut attachments =
-            self.checked.as_ref().map(|checked| checked.attachments.clone()).unwrap_or_default();
+        let mut attachments = self.checked.as_ref().map_or_default(|checked| checked.attachments.clone());
         attachments.retain(|name, _| !refusals.contains_key(name));
         self.fetcher.receive(&mut self.executor, &attachments);
         let names = Vec::from_iter(self.executor.units_to_observe());

@@ -27,7 +27,6 @@ mod unit_files;
 mod upkeep;
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::path::Path;
 use std::time::Duration;
 
@@ -57,7 +56,7 @@ const BUSY_INTERVAL: Duration = Duration::from_millis(256);
 ///
 /// # Errors
 /// If the executor's files cannot be read at its start. Later errors are logged and reported to the leader.
-pub async fn run(client: &Client, first_signers: &[Signer]) -> anyhow::Result<Infallible> {
+pub async fn run(client: &Client, first_signers: &[Signer]) -> anyhow::Result<!> {
     let path = Path::new(SIGNERS_FILE);
     if let Some(directory) = path.parent().filter(|_| !first_signers.is_empty() && !path.exists()) {
         create_directory(directory)?;
@@ -93,18 +92,18 @@ pub async fn run(client: &Client, first_signers: &[Signer]) -> anyhow::Result<In
         }
     };
     notify(sd_notify::NotifyState::Ready);
-    Ok(tokio::select! {
+    tokio::select! {
         never = steps => never,
         never = inventory => never,
         never = upkeep::run(local_units.subscribe()) => never,
         never = heartbeats::send(client, reports.subscribe(), contact) => never,
         never = feed_watchdog(deadline.subscribe()) => never,
-    })
+    }
 }
 
 /// Keeps systemd's watchdog quiet, except while an exclusive unit may be running past `deadline`. If the steps
 /// hang or fail then, systemd kills the executor and stops the units that are bound to it.
-async fn feed_watchdog(deadline: watch::Receiver<Option<Instant>>) -> Infallible {
+async fn feed_watchdog(deadline: watch::Receiver<Option<Instant>>) -> ! {
     loop {
         if deadline.borrow().is_none_or(|deadline| Instant::now() < deadline) {
             notify(sd_notify::NotifyState::Watchdog);

@@ -1,7 +1,6 @@
 //! Does the slow work around containers and their data in the background, because a disk or an engine can hang.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -60,7 +59,7 @@ struct Upkeep {
 }
 
 /// `units` is `None` until the machine has a plan. After a reboot, all containers would otherwise look abandoned.
-pub(super) async fn run(mut units: watch::Receiver<Option<LocalUnits>>) -> Infallible {
+pub(super) async fn run(mut units: watch::Receiver<Option<LocalUnits>>) -> ! {
     let mut upkeep = Upkeep::default();
     loop {
         upkeep.needrestart_errors.check("cannot configure needrestart", configure_needrestart());

@@ -9,8 +9,7 @@ use super::tables::{MachineRow, NamedUnitRow, Place, UnitFileRow, UnitRow};
 
 pub fn place(overview: &Overview, node: &str) -> Place {
     let machine = overview.machines.get(node);
-    let (id, ip) =
-        machine.map(|machine| (machine.machine_id.clone(), machine.address.clone())).unwrap_or_default();
+    let (id, ip) = machine.map_or_default(|machine| (machine.machine_id.clone(), machine.address.clone()));
     Place { name: node.to_owned(), id, ip }
 }
 

@@ -26,7 +26,7 @@ pub fn before_removal(
     output: &mut dyn Console,
 ) -> anyhow::Result<()> {
     let state = cluster.send::<Overview>(&Request::State);
-    let nodes = state.as_ref().map(|overview| known_nodes(cluster, overview, hosts)).unwrap_or_default();
+    let nodes = state.as_ref().map_or_default(|overview| known_nodes(cluster, overview, hosts));
     if !ends_cluster && let Ok(overview) = &state {
         check_no_transfer(overview, &nodes).map_err(|error| error.context("no machine was removed"))?;
     }

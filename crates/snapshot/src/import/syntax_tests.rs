@@ -20,7 +20,7 @@ fn a_migration_keeps_policies_and_auth_methods_with_the_newer_syntax() {
         state.extend(rmp_serde::to_vec(&record).unwrap());
     }
     let (catalog, report) = crate::import::convert(&state[..]).unwrap();
-    assert!(report.left_out.is_empty());
+    std::assert_matches!(report.left_out[..], []);
     assert_eq!(catalog.table::<AclPolicies>().named("app").unwrap().rules, text);
     assert!(catalog.table::<AclAuthMethods>().revision("nomad").is_some());
     assert!(catalog.protocol() >= LENIENT_SYNTAX);

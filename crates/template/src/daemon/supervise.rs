@@ -166,7 +166,7 @@ async fn supervise(
                 }
                 return Ok(StopReason::Exit(code));
             }
-            never = &mut token_renewal => match never {},
+            never = &mut token_renewal => never,
             () = until(notify_at) => {
                 notify_at = None;
                 child.is_outdated = false;

@@ -132,7 +132,7 @@ impl Answer {
 }
 
 fn items(json: &Json) -> &[Json] {
-    json.as_array().map(Vec::as_slice).unwrap_or_default()
+    json.as_array().map_or_default(Vec::as_slice)
 }
 
 fn text(json: &Json) -> Text {
@@ -230,7 +230,7 @@ fn key_pair(pair: &Json, prefix: &str) -> Value {
 
 fn field_of(json: &Json, schema: &'static Schema, name: &str) -> Value {
     let field = schema.fields.iter().find(|field| field.name == name);
-    field.map(|field| of(&json[field.json], field.of)).unwrap_or_default()
+    field.map_or_default(|field| of(&json[field.json], field.of))
 }
 
 /// Converts `json` to the type `wanted`. Missing data becomes the type's zero value.

@@ -1,6 +1,5 @@
 //! Renews leases and tokens, and decides when a secret must be read again.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use corediscover_host::hint::causes;
@@ -118,9 +117,9 @@ impl Lease {
 }
 
 /// Keeps the configured token valid for as long as Vault allows.
-pub(crate) async fn renew_token(vault: &Vault) -> Infallible {
+pub(crate) async fn renew_token(vault: &Vault) -> ! {
     if !vault.settings.renew_token || vault.settings.address.is_empty() {
-        return std::future::pending().await;
+        std::future::pending::<!>().await;
     }
     let (mut failures, mut refused) = (0_u32, None);
     loop {

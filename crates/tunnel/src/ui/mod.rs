@@ -11,7 +11,6 @@
 
 mod gate;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use corediscover_base::secret::Secret;
@@ -67,13 +66,13 @@ impl Server {
     }
 
     /// Serves until the future is dropped. `notify` prints a warning.
-    pub async fn run(self, notify: impl Fn(String) + Send + Sync + 'static) -> anyhow::Result<Infallible> {
+    pub async fn run(self, notify: impl Fn(String) + Send + Sync + 'static) -> anyhow::Result<!> {
         let (Self { port, site }, notify): (_, Notify) = (self, Arc::new(notify));
         port.serve(&notify, |socket| {
             let site = Arc::clone(&site);
             let service = service_fn(move |request| {
                 let site = Arc::clone(&site);
-                async move { Ok::<_, Infallible>(protect(site.respond(request).await)) }
+                async move { Ok::<_, !>(protect(site.respond(request).await)) }
             });
             let connection = http1::Builder::new()
                 .timer(TokioTimer::new())

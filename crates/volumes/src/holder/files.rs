@@ -61,7 +61,7 @@ impl From<io::Error> for Refusal {
 }
 
 pub(super) fn text(status: StatusCode, content: String) -> Response<Body> {
-    let mut response = Response::new(Full::from(content).map_err(|never| match never {}).boxed_unsync());
+    let mut response = Response::new(Full::from(content).map_err(|never| never).boxed_unsync());
     *response.status_mut() = status;
     response
 }

@@ -6,7 +6,6 @@
 mod files;
 mod requests;
 
-use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,7 +68,7 @@ pub(crate) async fn serve(
     identity: Identity,
     agent: Agent,
     mut access: watch::Receiver<Arc<Access>>,
-) -> Infallible {
+) -> ! {
     let (holder, handshakes) = (Arc::new(Holder::new(agent)), Arc::new(Semaphore::new(HANDSHAKES_MAX)));
     let (mut clients, mut connections) = (None, JoinSet::new());
     access.mark_changed();
@@ -103,8 +102,7 @@ async fn serve_connection(
     let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
     let Some(node) = certificate.and_then(|certificate| clients.node_with(certificate)) else { return };
     let (holder, node) = (&holder, &node);
-    let service =
-        service_fn(|request| async move { Ok::<_, Infallible>(holder.respond(node, request).await) });
+    let service = service_fn(|request| async move { Ok::<_, !>(holder.respond(node, request).await) });
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
     if let Err(error) = builder.serve_connection(TokioIo::new(stream), service).await {

@@ -197,7 +197,7 @@ fn apply_intended_differences(
     // The container gets the same mounts directly, so that it does not depend on the other container.
     settings.remove("VolumesFrom");
     // The cluster's resolver has the names of the services, under one domain for each network.
-    let list = |key: &str| settings.get(key).map(texts).unwrap_or_default();
+    let list = |key: &str| settings.get(key).map_or_default(texts);
     let (servers, domains, options) = (list("Dns"), list("DnsSearch"), list("DnsOptions"));
     if !networks.is_empty() {
         let own = networks.iter().map(|network| format!("{network}.app.consul"));

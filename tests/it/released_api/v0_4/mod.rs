@@ -12,7 +12,7 @@ macro_rules! released_structs {
     ($($($module:ident)::+ : $($name:ident $(<$parameter:ty>)? { $($field:tt)* })+;)+) => {
         $(const _: () = {
             use corediscover::$($module)::+ as module;
-            $(let _: fn(&module::$name $(<$parameter>)?) = |module::$name { $($field: _),* }| {};)+
+            $(const _: fn(&module::$name $(<$parameter>)?) = |module::$name { $($field: _),* }| {};)+
         };)+
     };
 }
@@ -21,7 +21,7 @@ macro_rules! released_enums {
     ($($($module:ident)::+ : $($name:ident { $($variant:ident $({ $($field:tt)* })?),+ })+;)+) => {
         $(const _: () = {
             use corediscover::$($module)::+ as module;
-            $(let _: fn(&module::$name) = |value| match value {
+            $(const _: fn(&module::$name) = |value| match value {
                 $(module::$name::$variant { $($($field: _),*)? })|+ => {}
             };)+
         };)+

@@ -70,7 +70,7 @@ fn runs_units_and_commands(site: &Site) {
     assert_eq!([0, 1, 2].map(state), ["active\n", "", "active\n"]);
 
     let [line, program] = lines("Machines over SSH");
-    assert!(!run_locally(site, &line).0.is_empty());
+    assert_ne!(run_locally(site, &line).0, "");
     assert_eq!(run_locally(site, &program).0, "root 644\n");
 }
 

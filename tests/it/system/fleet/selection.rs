@@ -78,7 +78,7 @@ fn colleague_follows_machines_that_are_hidden_removed_and_moved() {
     run(&format!("corediscover fleet ssh db /usr/sbin/iptables -I {rule}"));
     colleague(0, "corediscover cluster add --cluster live web-1");
     assert_eq!(list(), "NAME  MACHINES\nlive  web-1\n");
-    assert!(colleague(0, "corediscover fleet list-machines --no-legend").lines().count() == 2);
+    assert_eq!(colleague(0, "corediscover fleet list-machines --no-legend").lines().count(), 2);
     run(&format!("corediscover fleet --machines db --tunnel web-1 ssh db /usr/sbin/iptables -D {rule}"));
 
     // `fleet up` does not undo the colleague's removal, but finds the machine under its alias when it returns.

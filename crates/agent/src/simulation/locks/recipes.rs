@@ -60,7 +60,7 @@ pub(super) struct Behaviour {
 impl User {
     /// Acquires and releases the lock in a loop, each time with a new session.
     pub(super) async fn run(mut self, habit: Behaviour, holds: Holds) {
-        for number in 1_u64.. {
+        for number in 1..=u64::MAX {
             self.pause(200).await;
             let session = uuid_text(u128::from(self.number) << 64 | u128::from(number));
             running::note((30, self.number, number));

@@ -1,6 +1,5 @@
 //! The leader sends the queued events, the tests and the heartbeats.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use corediscover_alerts::model::message::Content;
@@ -20,11 +19,11 @@ fn changed_failure(known: Option<&Failure>, error: String) -> Option<Failure> {
 impl AlertTask {
     /// A request is not cancelled when the leadership ends, because the receiver may already have the message. Its
     /// delivery is then recorded through the new leader.
-    pub(super) async fn keep_delivering(&self) -> Infallible {
+    pub(super) async fn keep_delivering(&self) -> ! {
         let (mut leading, mut backoff) = (self.leading.clone(), Duration::ZERO);
         loop {
             if leading.wait_for(|leads| *leads).await.is_err() {
-                return std::future::pending().await;
+                std::future::pending::<!>().await;
             }
             // The previous leader may still be sending the events that are in the queue.
             let has_quorum = self.has_quorum().await;
@@ -73,7 +72,7 @@ impl AlertTask {
         pace.message()
     }
 
-    pub(super) async fn keep_testing(&self) -> Infallible {
+    pub(super) async fn keep_testing(&self) -> ! {
         loop {
             let pending = |table: &Alerts| Some((table.test.as_ref()?.id.clone(), table.candidate.clone()?));
             let (id, settings) = self.wait_for(pending).await;
@@ -95,7 +94,7 @@ impl AlertTask {
     }
 
     /// A heartbeat shows that the cluster has a quorum and can write.
-    pub(super) async fn keep_beating(&self) -> Infallible {
+    pub(super) async fn keep_beating(&self) -> ! {
         loop {
             self.wait_for(|table| table.active()?.heartbeat.as_ref().map(drop)).await;
             let works = self.obstacle().await.is_none();

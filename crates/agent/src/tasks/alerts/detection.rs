@@ -1,7 +1,5 @@
 //! The leader surveys the catalog, and queues the start and the end of each lasting problem.
 
-use std::convert::Infallible;
-
 use corediscover_alerts::model::survey::{LeaderView, survey};
 use corediscover_alerts::model::tracker::{Tick, Tracker};
 use corediscover_catalog::alerts::{AlertCommand, Alerts};
@@ -14,7 +12,7 @@ use super::{AlertTask, Pace};
 const EVENTS_PER_ENTRY_MAX: usize = 100;
 
 impl AlertTask {
-    pub(super) async fn keep_detecting(&self) -> Infallible {
+    pub(super) async fn keep_detecting(&self) -> ! {
         loop {
             self.wait_for(|table| table.active().map(drop)).await;
             self.detect_while_active().await;
@@ -36,13 +34,7 @@ impl AlertTask {
             let view = LeaderView {
                 node: self.node().to_owned(),
                 absent_voters: self.voters().await.absent,
-                federation: self
-                    .agent
-                    .federation
-                    .view()
-                    .await
-                    .map(|report| report.problems)
-                    .unwrap_or_default(),
+                federation: self.agent.federation.view().await.map_or_default(|report| report.problems),
             };
             let catalog = self.agent.replica.snapshot();
             let table = catalog.table::<Alerts>().clone();

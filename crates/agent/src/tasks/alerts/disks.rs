@@ -1,6 +1,5 @@
 //! While alerts are on, every agent measures its disks, and reports those that are nearly full.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use corediscover_agent_core::handle::{ReadMode, ServerRead};
@@ -18,7 +17,7 @@ const IDLE_INTERVAL: Duration = Duration::from_mins(1);
 const STARTING_INTERVAL: Duration = Duration::from_secs(2);
 
 impl AlertTask {
-    pub(super) async fn watch_disks(&self) -> Infallible {
+    pub(super) async fn watch_disks(&self) -> ! {
         loop {
             let revision = self.table().revision;
             let interval = if self.agent.replica.load().node(self.node()).is_none() {

@@ -62,12 +62,12 @@ impl AlertTask {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let leading = || self.leading.clone();
         tokio::select! {
-            never = Box::pin(while_leading(leading(), || self.keep_detecting())) => match never {},
-            never = Box::pin(while_leading(leading(), || self.keep_testing())) => match never {},
-            never = Box::pin(while_leading(leading(), || self.keep_beating())) => match never {},
-            never = Box::pin(self.keep_delivering()) => match never {},
-            never = Box::pin(self.watch_for_outages()) => match never {},
-            never = Box::pin(self.watch_disks()) => match never {},
+            never = Box::pin(while_leading(leading(), || self.keep_detecting())) => never,
+            never = Box::pin(while_leading(leading(), || self.keep_testing())) => never,
+            never = Box::pin(while_leading(leading(), || self.keep_beating())) => never,
+            never = Box::pin(self.keep_delivering()) => never,
+            never = Box::pin(self.watch_for_outages()) => never,
+            never = Box::pin(self.watch_disks()) => never,
         }
     }
 
@@ -120,7 +120,7 @@ impl AlertTask {
     fn origin(&self, settings: &Settings) -> Origin {
         Origin {
             name: settings.name.as_ref().unwrap_or(&self.agent.identity.datacenter).clone(),
-            cluster_id: self.agent.replica.load().cluster().map(ToString::to_string).unwrap_or_default(),
+            cluster_id: self.agent.replica.load().cluster().map_or_default(ToString::to_string),
         }
     }
 

@@ -1,6 +1,5 @@
 //! Every server watches for a lost quorum, during which the leader's tasks cannot report anything.
 
-use std::convert::Infallible;
 use std::path::Path;
 use std::time::Duration;
 
@@ -51,7 +50,7 @@ impl AlertTask {
         }
     }
 
-    pub(super) async fn watch_for_outages(&self) -> Infallible {
+    pub(super) async fn watch_for_outages(&self) -> ! {
         let mut outage = self.load_outage().await;
         let (mut failing, mut working_since) = (None, None);
         loop {

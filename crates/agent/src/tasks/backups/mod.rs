@@ -3,7 +3,6 @@
 mod saving;
 mod uploading;
 
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -39,12 +38,12 @@ pub(crate) struct BackupTask {
 impl BackupTask {
     pub(crate) async fn run(self, leading: watch::Receiver<bool>) -> anyhow::Result<()> {
         tokio::select! {
-            never = self.keep_saving() => match never {},
-            never = while_leading(leading, || self.lead()) => match never {},
+            never = self.keep_saving() => never,
+            never = while_leading(leading, || self.lead()) => never,
         }
     }
 
-    async fn lead(&self) -> Infallible {
+    async fn lead(&self) -> ! {
         let mut backoff = FIRST_WRITE_RETRY;
         while let Err(error) = self.initialise().await {
             tracing::debug!("cannot turn on scheduled snapshots, retrying: {error:#}");

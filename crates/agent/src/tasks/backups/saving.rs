@@ -1,6 +1,5 @@
 //! Saves this server's snapshots when they are due, and reports them in the log.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -15,7 +14,7 @@ use tokio::time::sleep;
 use super::{BackupTask, RETRY_FIRST, RETRY_MAX};
 
 impl BackupTask {
-    pub(super) async fn keep_saving(&self) -> Infallible {
+    pub(super) async fn keep_saving(&self) -> ! {
         let (mut changes, mut backoff) = (self.changes(), RETRY_FIRST);
         let mut volumes = self.replica.watch(Topic::Table(TableName::VolumeBackups));
         loop {
@@ -80,7 +79,7 @@ impl BackupTask {
         });
         let (snapshots, error) = work.await.unwrap_or_else(|error| (Vec::new(), Some(error)));
         Store {
-            location: self.directory.as_ref().map(|path| path.display().to_string()).unwrap_or_default(),
+            location: self.directory.as_ref().map_or_default(|path| path.display().to_string()),
             revision: table.revision,
             snapshots,
             error: error.as_ref().map(web::message),

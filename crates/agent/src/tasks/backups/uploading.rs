@@ -1,6 +1,5 @@
 //! Uploads the leader's newest snapshot, and deletes the uploads that are no longer kept.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -13,7 +12,7 @@ use corediscover_host::{clock, runtime, web};
 use super::{BackupTask, RETRY_FIRST, RETRY_MAX};
 
 impl BackupTask {
-    pub(super) async fn keep_uploading(&self) -> Infallible {
+    pub(super) async fn keep_uploading(&self) -> ! {
         let (mut changes, mut backoff) = (self.changes(), RETRY_FIRST);
         loop {
             let table = self.table();

@@ -1,6 +1,5 @@
 //! The leader's task that writes the ACL policy to the log once all servers agree on it.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,7 +36,7 @@ impl AclPolicyTask {
         Ok(())
     }
 
-    async fn lead(&self) -> Infallible {
+    async fn lead(&self) -> ! {
         let mut gossip = self.members.clone();
         let mut table = self.replica.watch(Topic::Table(AclEnforcement::NAME));
         loop {

@@ -1,6 +1,5 @@
 //! The leader's task that finds the host names of the proxies' routes, and runs the ACME client for them.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,10 +27,10 @@ pub(crate) struct AcmeTask {
 
 impl AcmeTask {
     pub(crate) async fn run(self, leading: watch::Receiver<bool>) -> anyhow::Result<()> {
-        match while_leading(leading, || self.lead()).await {}
+        while_leading(leading, || self.lead()).await
     }
 
-    async fn lead(&self) -> Infallible {
+    async fn lead(&self) -> ! {
         let mut table = self.replica.watch(Topic::Table(TableName::Acme));
         while !self.table().settings.is_on() {
             table.changed().await;
@@ -49,7 +48,7 @@ impl AcmeTask {
         }
     }
 
-    async fn follow_routes(&self) -> Infallible {
+    async fn follow_routes(&self) -> ! {
         let mut services = self.replica.watch(Topic::Discovery);
         let mut table = self.replica.watch(Topic::Table(TableName::Acme));
         loop {

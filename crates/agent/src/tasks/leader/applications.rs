@@ -1,6 +1,5 @@
 //! The leader's task that keeps the names, stable addresses and routes of applications in step with their units.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,10 +28,10 @@ pub(crate) struct ApplicationsTask {
 
 impl ApplicationsTask {
     pub(crate) async fn run(self, leading: watch::Receiver<bool>) -> anyhow::Result<()> {
-        match while_leading(leading, || self.lead()).await {}
+        while_leading(leading, || self.lead()).await
     }
 
-    async fn lead(&self) -> Infallible {
+    async fn lead(&self) -> ! {
         let [mut units, mut networks, mut own] =
             [TableName::Schedule, TableName::ContainerNetwork, TableName::Applications]
                 .map(|table| self.replica.watch(Topic::Table(table)));

@@ -1,6 +1,5 @@
 //! The leader's task that creates the cluster CA and renews its root certificate.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -44,10 +43,10 @@ pub(crate) struct CaTask {
 
 impl CaTask {
     pub(crate) async fn run(self, leading: watch::Receiver<bool>) -> anyhow::Result<()> {
-        match while_leading(leading, || self.lead()).await {}
+        while_leading(leading, || self.lead()).await
     }
 
-    async fn lead(&self) -> Infallible {
+    async fn lead(&self) -> ! {
         self.write_with_retries().await;
         if self.settings.is_default && self.replica.load().table::<ClusterCa>().root.is_none() {
             tracing::info!(

@@ -15,7 +15,6 @@ mod tests;
 mod tombstones;
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,17 +64,17 @@ pub struct Settings {
 }
 
 /// Starts `task` whenever this server becomes the leader, and cancels it when the server loses leadership.
-pub(crate) async fn while_leading<F: Future<Output = Infallible>>(
+pub(crate) async fn while_leading<F: Future<Output = !>>(
     mut leading: watch::Receiver<bool>,
     task: impl Fn() -> F,
-) -> Infallible {
+) -> ! {
     loop {
         let leads = *leading.borrow_and_update();
         tokio::select! {
             biased;
             Ok(()) = leading.changed() => {}
-            never = task(), if leads => match never {},
-            else => return std::future::pending().await,
+            never = task(), if leads => never,
+            else => std::future::pending().await,
         }
     }
 }

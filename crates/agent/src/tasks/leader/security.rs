@@ -1,7 +1,6 @@
 //! The leader's task for the security mode: sets `on` once all servers run with `-secure`, and deletes the tokens
 //! that machines no longer need. It never lowers the mode.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,7 +42,7 @@ impl SecurityTask {
         Ok(())
     }
 
-    async fn lead(&self) -> Infallible {
+    async fn lead(&self) -> ! {
         let mut gossip = self.members.clone();
         let mut mode = self.replica.watch(Topic::Table(AclSecurity::NAME));
         let mut nodes = self.replica.watch(Topic::Nodes);

@@ -72,7 +72,7 @@ impl Rollout {
         revision: Option<&Revision>,
         timeout: Duration,
     ) -> Self {
-        let states = revision.map(|revision| revision.services.clone()).unwrap_or_default();
+        let states = revision.map_or_default(|revision| revision.services.clone());
         let sequences = by_service(units).into_iter().map(|(name, units)| {
             let sequence = Sequence {
                 steps: [Step::Resume(units)].into(),
@@ -92,7 +92,7 @@ impl Rollout {
         revision: Option<&Revision>,
         timeout: Duration,
     ) -> Self {
-        let states = revision.map(|revision| revision.services.clone()).unwrap_or_default();
+        let states = revision.map_or_default(|revision| revision.services.clone());
         let sequences = by_service(units).into_iter().map(|(name, units)| {
             // The service between two others may have no units here.
             let dependents = states.keys().filter(|other| {

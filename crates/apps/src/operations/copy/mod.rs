@@ -155,7 +155,7 @@ fn replicas(
         return Err(without_replicas(application, service, snapshot));
     }
     if replicas.is_empty() {
-        let which = index.map(|index| format!(" with the number {index}")).unwrap_or_default();
+        let which = index.map_or_default(|index| format!(" with the number {index}"));
         let advice = format!("see `corediscover app ps {}`", quote(service));
         return Err(fault(format!("{service} has no container{which}"), advice));
     }

@@ -45,7 +45,7 @@ fn missing_image_is_reported_before_anything_changes() {
     let run = cluster.run(&Shop { web: "web:missing", ..SECOND }.deploy());
     run.assert_failure().assert_prints("nothing was changed").assert_prints("cannot pull web:missing");
     assert_eq!(cluster.overview().units, units);
-    assert!(cluster.take_observations().started.is_empty());
+    std::assert_matches!(cluster.take_observations().started[..], []);
     assert_eq!(cluster.history(), ["deploy: succeeded"]);
     FIRST.assert_runs_on(&cluster);
 }
@@ -149,7 +149,7 @@ fn removal_keeps_the_volume_for_the_next_deployment() {
     let cluster = cluster_after(&[FIRST]);
     let volumes = cluster.volumes();
     cluster.run(&Command::Remove).assert_success().assert_prints("keeping docker volume shop_data");
-    assert!(cluster.containers().is_empty());
+    std::assert_matches!(cluster.containers()[..], []);
     assert_eq!(cluster.volumes(), volumes);
     cluster.run(&SECOND.deploy()).assert_success();
     SECOND.assert_runs_on(&cluster);
@@ -159,8 +159,8 @@ fn removal_keeps_the_volume_for_the_next_deployment() {
 fn removal_with_volumes_leaves_nothing() {
     let cluster = cluster_after(&[FIRST]);
     cluster.run(&Command::RemoveWithVolumes).assert_success();
-    assert!(cluster.containers().is_empty());
-    assert!(cluster.volumes().is_empty());
+    std::assert_matches!(cluster.containers()[..], []);
+    std::assert_matches!(cluster.volumes()[..], []);
     assert!(cluster.overview().units.is_empty());
     cluster.run(&Command::Remove).assert_failure().assert_prints("the cluster has no application shop");
 }

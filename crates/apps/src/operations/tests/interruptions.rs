@@ -144,7 +144,7 @@ fn interrupted_stop_is_finished_by_repeating_it_and_undone_by_a_start() {
         other.run(&Command::Start(&[])).assert_success();
         FIRST.assert_runs_on(&other);
         cluster.run(&Command::Stop(&[])).assert_success();
-        assert!(cluster.containers().is_empty());
+        std::assert_matches!(cluster.containers()[..], []);
     });
 }
 

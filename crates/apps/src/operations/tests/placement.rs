@@ -88,5 +88,5 @@ fn unreachable_machine_is_not_taken_for_one_that_lacks_a_path() {
     let mount = json!({"type": "bind", "source": "/srv/media", "target": "/media", "read_only": true});
     let run = cluster.run(&Command::Deploy(json!({"web": {"image": "web:1", "volumes": [mount]}})));
     run.assert_failure().assert_prints("web would not run on host-3, although that machine works");
-    assert!(cluster.containers().is_empty());
+    std::assert_matches!(cluster.containers()[..], []);
 }

@@ -37,7 +37,7 @@ fn stop_ends_dependents_first_and_keeps_the_placement_through_reboots_without_an
         cluster.reboot(node, true);
     }
     cluster.wait(Duration::from_mins(1));
-    assert!(cluster.containers().is_empty());
+    std::assert_matches!(cluster.containers()[..], []);
     assert_eq!(cluster.ps(), ["db:1 stopped", "web:1 stopped", "web:1 stopped"]);
     assert_eq!(cluster.overview().alarms, []);
 
@@ -102,7 +102,7 @@ fn stopped_database_moves_with_its_data_and_stays_stopped() {
     let target = NODES.into_iter().find(|node| Some(*node) != cluster.home("db")).unwrap();
     let run = cluster.run(&Command::Move { service: "db", kind: MoveKind::WithData(target) });
     run.assert_success().assert_prints("db stays stopped.");
-    assert!(cluster.containers().is_empty());
+    std::assert_matches!(cluster.containers()[..], []);
     cluster
         .run(&Command::Start(&["db"]))
         .assert_success()
@@ -127,7 +127,7 @@ fn global_service_stops_without_waiting_for_a_machine_that_is_down() {
     cluster.run(&Command::Stop(&[])).assert_success().assert_prints("host-3 sends no heartbeats");
     cluster.power_on("host-3");
     cluster.wait(Duration::from_secs(20));
-    assert!(cluster.containers().is_empty());
+    std::assert_matches!(cluster.containers()[..], []);
     cluster.run(&Command::Start(&[])).assert_success();
     assert_eq!(cluster.containers(), ["agent:1"; 3]);
 }

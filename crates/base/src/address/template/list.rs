@@ -161,9 +161,7 @@ impl List {
         }
         Ok(match &self.print {
             None => return Err(TemplateError::NoText),
-            Some(Print::First(attribute)) => {
-                addresses.first().map(|entry| attribute.of(entry)).unwrap_or_default()
-            }
+            Some(Print::First(attribute)) => addresses.first().map_or_default(|entry| attribute.of(entry)),
             Some(Print::Joined(attribute, separator)) => {
                 addresses.iter().map(|entry| attribute.of(entry)).collect::<Vec<_>>().join(separator)
             }

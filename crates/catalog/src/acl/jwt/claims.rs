@@ -57,7 +57,7 @@ impl JwtConfig {
     }
 
     fn check_audience(&self, claims: &Value) -> Result<(), LoginError> {
-        let audiences = claim(claims, "aud").map(elements).unwrap_or_default();
+        let audiences = claim(claims, "aud").map_or_default(elements);
         let is_accepted = if self.audiences.is_empty() {
             // Consul makes the same exception for OIDC, whose tokens always have an audience.
             audiences.is_empty() || self.uses_discovery()

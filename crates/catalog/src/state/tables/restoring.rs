@@ -108,7 +108,7 @@ impl Catalog {
 
     /// Identifies this state among the snapshots of all clusters.
     pub fn snapshot_id(&self) -> String {
-        format!("{}/{}", self.cluster.as_ref().map(ToString::to_string).unwrap_or_default(), self.index)
+        format!("{}/{}", self.cluster.as_ref().map_or_default(ToString::to_string), self.index)
     }
 
     /// Replaces all rows with those of `saved`. Keeps the cluster id, the protocol version, the server table,

@@ -37,7 +37,7 @@ impl Table for Schedule {
             ScheduleCommand::Attend { node, report } => {
                 self.extended = extended;
                 if self.cluster.is_empty() {
-                    self.cluster = catalog.cluster().map(ToString::to_string).unwrap_or_default();
+                    self.cluster = catalog.cluster().map_or_default(ToString::to_string);
                 }
                 // Global and pinned units must be assigned again before the machine gets a plan, or it would stop them.
                 self.unplanned |= self.machines.get(node).is_none_or(|old| old.presence == Presence::Dead);

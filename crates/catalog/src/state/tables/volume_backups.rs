@@ -18,7 +18,7 @@ impl Table for VolumeBackups {
         _: &mut Changes,
     ) -> Result<Applied, CatalogError> {
         let before = self.clone();
-        let cluster = catalog.cluster().map(ToString::to_string).unwrap_or_default();
+        let cluster = catalog.cluster().map_or_default(ToString::to_string);
         let is_accepted = self.execute(command, catalog.table(), &cluster, catalog.index());
         Ok(Applied { reply: Reply::Bool(is_accepted), changed: *self != before })
     }
@@ -36,7 +36,7 @@ impl Catalog {
             return live.clone();
         }
         let bucket = saved.table::<Backups>().settings.upload.as_ref().map(|upload| upload.url.as_str());
-        let cluster = self.cluster().map(ToString::to_string).unwrap_or_default();
+        let cluster = self.cluster().map_or_default(ToString::to_string);
         let rows = live.rows.after_restore(saved.table(), bucket, &cluster, self.index());
         Indexed { index: if rows == live.rows { live.index } else { self.index() }, rows }
     }

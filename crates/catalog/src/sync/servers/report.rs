@@ -143,7 +143,7 @@ impl AutopilotState {
             Some(node) => format!("{node} is dead"),
             None => format!("the cluster has {} of {} servers", view.voters().count(), view.wanted()),
         };
-        let failure = table.failure.as_ref().map(|text| format!("; {text}")).unwrap_or_default();
+        let failure = table.failure.as_ref().map_or_default(|text| format!("; {text}"));
         match self.candidate(now, view, None, Requirement::Stable) {
             Err(NoCandidate { why, is_temporary: true }) => (None, Some(format!("{missing}, and {why}"))),
             Err(NoCandidate { why, .. }) => (None, Some(format!("{missing}, and {why}{failure}"))),

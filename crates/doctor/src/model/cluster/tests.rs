@@ -143,7 +143,7 @@ fn unresponsive_agent_is_an_error_only_if_its_unit_is_running() {
     let facts = facts_of("", &[], Vec::new());
     let silent = Facts { told: Err(AgentUnavailable::Silent("refused".to_owned())), ..facts };
     assert!(judge(&silent).findings[0].symptom.contains("does not respond"));
-    assert!(judge(&Facts { should_answer: false, ..silent }).findings.is_empty());
+    std::assert_matches!(judge(&Facts { should_answer: false, ..silent }).findings[..], []);
 }
 
 #[test]

@@ -28,7 +28,7 @@ pub(super) fn name_in_environment() -> Option<String> {
 
 /// The names of the remembered clusters; none if they cannot be read.
 pub fn names() -> Vec<String> {
-    Clusters::read().map(|all| all.clusters.into_keys().collect()).unwrap_or_default()
+    Clusters::read().map_or_default(|all| all.clusters.into_keys().collect())
 }
 
 /// The command through which a cluster is remembered.

@@ -35,7 +35,7 @@ pub(crate) fn read_unit(unit: &str, must_be_file: bool) -> anyhow::Result<Reques
         );
         return Err(error.context(Usage("a unit file is needed")));
     }
-    let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+    let name = path.file_name().map_or_default(|name| name.to_string_lossy().into_owned());
     if let Some(why) = unit_name::fault(&name) {
         let error = fault(
             format!("`{name}` is not a valid unit name: {why}"),

@@ -72,7 +72,7 @@ impl<'a> Uploads<'a> {
 
     /// The content of a machine's binary; empty if there is none.
     pub(super) fn content(&self, number: usize) -> &[u8] {
-        self.binaries[number].map(Binary::content).unwrap_or_default()
+        self.binaries[number].map_or_default(Binary::content)
     }
 
     /// A running member whose binary is about to be replaced.

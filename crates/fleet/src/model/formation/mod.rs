@@ -145,7 +145,7 @@ pub fn outsiders(statuses: &[serde_json::Value], expected: &[Expected<'_>]) -> V
         wanted.is_none() || address.is_none() || address == wanted
     };
     let sees = |status: &serde_json::Value, (hostname, address): Expected<'_>| {
-        let members = status["members"].as_array().map(Vec::as_slice).unwrap_or_default();
+        let members = status["members"].as_array().map_or_default(Vec::as_slice);
         let mut alive = members.iter().filter(|member| member["status"] == "alive");
         alive.any(|member| member["name"] == hostname && is_at(member, address))
     };

@@ -491,7 +491,7 @@ fn missing_programs_are_reported_unless_their_unit_is_installed() {
     );
     assert_eq!(groupless.systemd, Some(237));
     let there = vec!["corediscover-registrator.service", "corediscover-resolved.service"];
-    assert!(Facts { units: there, ..blank(1) }.left_out().is_empty());
+    std::assert_matches!(Facts { units: there, ..blank(1) }.left_out()[..], []);
 }
 
 #[test]

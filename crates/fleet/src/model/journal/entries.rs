@@ -64,7 +64,7 @@ impl Entry {
                 escaped(&format!("{time} {machine} {name}: "))
             }
         };
-        let message = self.fields.get("MESSAGE").map(field_text).unwrap_or_default();
+        let message = self.fields.get("MESSAGE").map_or_default(field_text);
         let lines = message.trim_end_matches('\n').split('\n');
         lines.map(|line| format!("{label}{}\n", escaped(line.trim_end_matches('\r')))).collect()
     }

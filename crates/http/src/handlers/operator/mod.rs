@@ -435,7 +435,7 @@ pub(crate) async fn autopilot_state(api: &Api, request: &Request) -> Result<ApiR
         "FailureTolerance": health.tolerance(),
         "OptimisticFailureTolerance": health.tolerance(),
         "Servers": servers,
-        "Leader": leader.map(|server| judged.id(server)).unwrap_or_default(),
+        "Leader": leader.map_or_default(|server| judged.id(server)),
         "Voters": voters.map(|server| judged.id(server)).collect::<Vec<_>>(),
     });
     ApiResponse::value(&body)

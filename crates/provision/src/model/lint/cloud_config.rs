@@ -88,7 +88,7 @@ fn check(root: &Node, text: &str, findings: &mut Vec<Finding>) {
 }
 
 fn files(root: &Node) -> impl Iterator<Item = &Node> {
-    root.get("write_files").map(Node::items).unwrap_or_default().iter()
+    root.get("write_files").map_or_default(Node::items).iter()
 }
 
 fn check_discovery(root: &Node, findings: &mut Vec<Finding>) {

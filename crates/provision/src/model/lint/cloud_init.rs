@@ -139,7 +139,7 @@ fn judge_unknown(key: &str, finding: &mut Finding) {
 /// Checks `write_files`. Returns the units in it, with their names.
 fn check_files<'a>(root: &'a Node, text: &str, findings: &mut Vec<Finding>) -> Vec<(&'a Node, &'a str)> {
     let mut units: Vec<(&Node, &str)> = Vec::new();
-    for file in root.get("write_files").map(Node::items).unwrap_or_default() {
+    for file in root.get("write_files").map_or_default(Node::items) {
         if let Some(value) = file.get("permissions") {
             findings.extend(judge_permissions(value));
         }

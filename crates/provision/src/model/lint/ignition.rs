@@ -195,8 +195,7 @@ pub(super) fn check(root: &Node, text: &str, is_old: bool, findings: &mut Vec<Fi
         check_storage(storage, is_old, findings);
     }
     let mut names: Vec<(&str, usize)> = Vec::new();
-    let units =
-        root.get("systemd").and_then(|systemd| systemd.get("units")).map(Node::items).unwrap_or_default();
+    let units = root.get("systemd").and_then(|systemd| systemd.get("units")).map_or_default(Node::items);
     for unit in units {
         let Some(name) = unit.get("name") else {
             findings.push(Finding::at(unit, Rule::UnitName, "the unit has no name", "give it a \"name\""));
@@ -204,7 +203,7 @@ pub(super) fn check(root: &Node, text: &str, is_old: bool, findings: &mut Vec<Fi
         };
         unit_name::check(name, false, findings);
         check_twice(name, &mut names, findings);
-        for drop_in in unit.get("dropins").map(Node::items).unwrap_or_default() {
+        for drop_in in unit.get("dropins").map_or_default(Node::items) {
             let is_drop_in = |name: &&Node| {
                 let text = name.text().unwrap_or_default();
                 std::path::Path::new(text).extension().is_some_and(|extension| extension == "conf")
@@ -266,7 +265,7 @@ fn check_twice<'a>(node: &'a Node, seen: &mut Vec<(&'a str, usize)>, findings: &
 fn check_storage(storage: &Node, is_old: bool, findings: &mut Vec<Finding>) {
     let mut paths: Vec<(&str, usize)> = Vec::new();
     for kind in ["files", "directories", "links"] {
-        for entry in storage.get(kind).map(Node::items).unwrap_or_default() {
+        for entry in storage.get(kind).map_or_default(Node::items) {
             if let Some(path) = entry.get("path") {
                 // In version 2, paths are per filesystem, and a file with `append` may have several entries.
                 if !is_old {
@@ -291,7 +290,7 @@ fn check_storage(storage: &Node, is_old: bool, findings: &mut Vec<Finding>) {
             if let Some(mode) = entry.get("mode") {
                 check_mode(mode, findings);
             }
-            let appended = entry.get("append").map(Node::items).unwrap_or_default();
+            let appended = entry.get("append").map_or_default(Node::items);
             for resource in entry.get("contents").into_iter().chain(appended) {
                 check_resource(resource, findings);
             }

@@ -175,7 +175,7 @@ fn units_in<'a>(root: &'a Node, path: &[&str], content: &str) -> Vec<(&'a Node, 
         let name = unit.get("name").and_then(Node::text).unwrap_or_default();
         found.extend(unit.get(content).map(|text| (text, name)));
         for key in ["drop_ins", "dropins"] {
-            let drop_ins = unit.get(key).map(Node::items).unwrap_or_default();
+            let drop_ins = unit.get(key).map_or_default(Node::items);
             found.extend(drop_ins.iter().filter_map(|drop_in| drop_in.get(content)).map(|text| (text, name)));
         }
     }

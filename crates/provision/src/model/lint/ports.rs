@@ -124,7 +124,7 @@ mod tests {
             assert!(clashes("", one, other).is_empty(), "{one} {other}");
         }
         let never_both = "[Unit]\n        Conflicts=a.service\n        ";
-        assert!(clashes(never_both, "-p 80:80", "-p 80:80").is_empty());
+        std::assert_matches!(clashes(never_both, "-p 80:80", "-p 80:80")[..], []);
     }
 
     #[test]

@@ -90,8 +90,7 @@ impl Executor {
         let mut held: BTreeSet<String> = queue.iter().map(|(name, _)| name.clone()).collect();
         self.entries.values_mut().for_each(|entry| entry.waits_for = None);
         while let Some((other, has_failed)) = queue.pop() {
-            let later =
-                self.entries.get(&other).map(|entry| entry.dependencies.before.clone()).unwrap_or_default();
+            let later = self.entries.get(&other).map_or_default(|entry| entry.dependencies.before.clone());
             for (name, entry) in self.entries.iter_mut().filter(|(_, entry)| !entry.installed.started) {
                 // As in systemd, a unit that is only ordered after a failed one still starts.
                 let is_ordered = entry.dependencies.after.contains(&other) || later.contains(name);

@@ -72,7 +72,7 @@ fn new_rules_that_separate_units_from_their_data_are_reported() {
         ("db.service keeps data on b (/var/lib/db)", "log.service keeps data on b (/var/lib/log)");
     assert_eq!(stranded("MachineMetadata=hostname=a"), [db, log]);
     assert_eq!(stranded("MachineMetadata=hostname=a\nPinned=false"), [log]);
-    assert!(stranded("").is_empty());
+    std::assert_matches!(stranded("")[..], []);
 }
 
 #[test]

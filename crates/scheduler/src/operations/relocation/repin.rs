@@ -54,7 +54,7 @@ impl Mover<'_> {
         let PinChange { from, to, may_move, units, stores, abandoned, warnings } =
             unpin::check(self.cluster, overview, name, options)?;
         // Without a target, the unit may return to its old machine, whose data the operator has given up.
-        let accepting = to.as_ref().or(Some(&from).filter(|_| overview.pins[name].problem.is_some()));
+        let accepting = to.as_ref().or(overview.pins[name].problem.is_some().then_some(&from));
         if let Some(node) = accepting {
             self.accept_data(overview, node, &stores);
         }

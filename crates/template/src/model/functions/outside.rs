@@ -95,7 +95,7 @@ fn write_to_file(session: &mut super::Session<'_>, values: &[Value]) -> Outcome 
     let [path, user, group, mode, options @ .., content] = values else {
         return Err("writeToFile: the content to write is missing".to_owned());
     };
-    let options = options.first().map(text).unwrap_or_default();
+    let options = options.first().map_or_default(text);
     let mode = text(mode);
     let permissions = u32::from_str_radix(&mode, 8);
     let Value::Text(content) = content else { return Ok("".into()) };

@@ -197,7 +197,7 @@ mod tests {
         assert_eq!(own.as_bytes(), go);
         let tags =
             r#"{% for tag, all in service(name="web") | byTag %}{{ tag }} {{ all | length }} {% endfor %}"#;
-        assert!(!render(tags).unwrap().is_empty());
+        assert_ne!(render(tags).unwrap(), "");
     }
 
     #[test]

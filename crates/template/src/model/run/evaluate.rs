@@ -86,7 +86,7 @@ impl<'t> Walk<'t, '_> {
             Term::Field(fields) => self.fields(dot, dot.clone(), fields, operand, given),
             Term::Variable(name, fields) => {
                 let variable = self.variables.iter().rev().find(|(known, _)| known == name);
-                let value = variable.map(|(_, value)| value.clone()).unwrap_or_default();
+                let value = variable.map_or_default(|(_, value)| value.clone());
                 if fields.is_empty() {
                     without_arguments(operand, given)?;
                     return Ok(value);

@@ -304,7 +304,7 @@ impl<'t> Lexer<'t> {
             Some(_) => self.rest().starts_with(self.right),
         };
         if !ends {
-            let found = self.peek().map(code).unwrap_or_default();
+            let found = self.peek().map_or_default(code);
             return Err(format!("bad character {found}"));
         }
         let word = &self.text[self.start..self.position];

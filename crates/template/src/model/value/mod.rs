@@ -173,7 +173,7 @@ impl Value {
     pub(crate) fn type_name(&self) -> String {
         match self {
             Self::Nothing | Self::Nil => "<nil>".to_owned(),
-            other => other.of().map(|of| of.to_string()).unwrap_or_default(),
+            other => other.of().map_or_default(|of| of.to_string()),
         }
     }
 

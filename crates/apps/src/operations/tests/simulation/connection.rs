@@ -199,9 +199,7 @@ impl Host for MemoryHost<'_> {
     fn journal(&self, unit: &str, _: i64) -> anyhow::Result<String> {
         self.terminal.read(format!("journal of {unit} on {}", self.node), |world| {
             let container = world.machines[self.node].containers.get(unit);
-            Ok(container
-                .map(|one| format!("{}[2]: this is {}\n", one.service, one.image))
-                .unwrap_or_default())
+            Ok(container.map_or_default(|one| format!("{}[2]: this is {}\n", one.service, one.image)))
         })
     }
 

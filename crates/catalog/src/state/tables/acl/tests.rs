@@ -189,7 +189,7 @@ fn links_follow_renames_and_disappear_when_the_target_is_deleted() {
     assert_eq!(catalog.acl_index(), index, "nothing changed");
     let delete = |id: String| TableCommand::AclPolicies(AclPolicyCommand::Delete { id });
     apply(&mut catalog, delete(uuid_text(1))).unwrap();
-    assert!(links(&catalog).is_empty());
+    std::assert_matches!(links(&catalog)[..], []);
     assert!(apply(&mut catalog, delete(GLOBAL_MANAGEMENT.to_owned())).is_err());
 }
 

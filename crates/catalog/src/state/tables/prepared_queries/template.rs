@@ -116,7 +116,7 @@ pub(super) fn render(
     let group =
         |found: Option<regex::Match<'_>>| found.map_or_else(String::new, |found| found.as_str().into());
     let groups = regexp.and_then(|regexp| regexp.captures(name));
-    let groups = groups.map(|groups| groups.iter().map(group).collect()).unwrap_or_default();
+    let groups = groups.map_or_default(|groups| groups.iter().map(group).collect());
     // Names are case-insensitive, and arrive in lower case over DNS.
     let parts = name.split_at_checked(template.name.len());
     let parts = parts.filter(|(prefix, _)| prefix.eq_ignore_ascii_case(&template.name));

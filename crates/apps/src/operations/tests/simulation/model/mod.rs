@@ -167,7 +167,7 @@ impl Operator {
         match step {
             Step::Run(action) => return self.run(action, None),
             Step::Interrupt(action, fault) => return self.run(action, Some(fault)),
-            Step::Repeat => return self.last_action.map(|action| self.run(action, None)).unwrap_or_default(),
+            Step::Repeat => return self.last_action.map_or_default(|action| self.run(action, None)),
             Step::DeployStaging => {
                 return Terminal::new(cluster)
                     .for_application("staging")
