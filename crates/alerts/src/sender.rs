@@ -37,7 +37,7 @@ async fn exchange(secret: &Secret, ca: Option<&str>, post: Option<Request>) -> R
         if let Some(Request { headers, body }) = post {
             request = headers
                 .into_iter()
-                .fold(request, |request, (name, value)| request.header(name, value))
+                .fold(request, |request, (name, value)| request.header(name, value.into_bytes()))
                 .body(body);
         }
         match request.send().await {

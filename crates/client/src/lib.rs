@@ -221,7 +221,7 @@ impl Client {
     #[must_use]
     pub fn with_login(mut self, name: &str, password: &str) -> Self {
         let text = format!("Basic {}", STANDARD.encode(format!("{name}:{password}")));
-        let mut value = HeaderValue::from_str(&text).expect("base64 is a valid header value");
+        let mut value = HeaderValue::from_bytes(text.as_bytes()).expect("base64 is a valid header value");
         value.set_sensitive(true);
         self.login = Some(value);
         self

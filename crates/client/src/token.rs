@@ -92,7 +92,7 @@ pub(super) fn header(secret: &Secret) -> Result<Option<HeaderValue>, ClientError
     if secret.is_empty() {
         return Ok(None);
     }
-    let mut value = HeaderValue::from_str(secret.expose()).map_err(|_| ClientError::Token)?;
+    let mut value = HeaderValue::from_bytes(secret.expose().as_bytes()).map_err(|_| ClientError::Token)?;
     value.set_sensitive(true);
     Ok(Some(value))
 }

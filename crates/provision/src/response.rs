@@ -233,7 +233,7 @@ fn without_body(mut response: Response<Full<Bytes>>) -> Response<Full<Bytes>> {
 
 fn set(response: &mut Response<Full<Bytes>>, name: HeaderName, value: &str) {
     // All our header values are plain ASCII.
-    if let Ok(value) = HeaderValue::from_str(value) {
+    if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
         response.headers_mut().insert(name, value);
     }
 }

@@ -182,8 +182,9 @@ fn is_forbidden(error: &anyhow::Error) -> bool {
 
 async fn get(link: &Link, path: &str, token: &str) -> anyhow::Result<Value> {
     let exchange = async {
-        let response =
-            link.send(Request::get(path).header(TOKEN_HEADER, token).body(message::full(""))?).await?;
+        let response = link
+            .send(Request::get(path).header(TOKEN_HEADER, token.as_bytes()).body(message::full(""))?)
+            .await?;
         let status = response.status();
         let body = message::collect(response.into_body(), STREAM_BYTES_MAX).await?;
         let text = || String::from_utf8_lossy(&body).trim_end().to_owned();

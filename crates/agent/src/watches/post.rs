@@ -52,7 +52,7 @@ impl Post {
                 headers.remove(&name);
             }
             for value in values {
-                let mut value = HeaderValue::from_str(value).with_context(of)?;
+                let mut value = HeaderValue::from_bytes(value.as_bytes()).with_context(of)?;
                 value.set_sensitive(true);
                 headers.append(name.clone(), value);
             }

@@ -119,7 +119,7 @@ impl ApiResponse {
     pub(crate) fn relayed(reply: ApiReply) -> Self {
         let header = |name: &HeaderName| {
             let (_, value) = reply.headers.iter().find(|(known, _)| known == name.as_str())?;
-            HeaderValue::from_str(value).ok()
+            HeaderValue::from_bytes(value.as_bytes()).ok()
         };
         let kind = match header(&CONTENT_TYPE) {
             None if reply.body.is_empty() => Kind::Empty,
@@ -208,22 +208,22 @@ impl ApiResponse {
     /// A 301 redirect to `location`.
     pub(crate) fn moved_to(location: &str) -> Self {
         let mut response = Self::empty_with(StatusCode::MOVED_PERMANENTLY);
-        response.extra = HeaderValue::from_str(location).ok().map(|value| (LOCATION, value));
+        response.extra = HeaderValue::from_bytes(location.as_bytes()).ok().map(|value| (LOCATION, value));
         response
     }
 
     pub(crate) fn allow(mut self, methods: &str) -> Self {
-        self.extra = HeaderValue::from_str(methods).ok().map(|value| (ALLOW, value));
+        self.extra = HeaderValue::from_bytes(methods.as_bytes()).ok().map(|value| (ALLOW, value));
         self
     }
 
     pub(crate) fn reason(mut self, reason: &str) -> Self {
-        self.extra = HeaderValue::from_str(reason).ok().map(|value| (REASON, value));
+        self.extra = HeaderValue::from_bytes(reason.as_bytes()).ok().map(|value| (REASON, value));
         self
     }
 
     pub(crate) fn content_hash(mut self, hash: &str) -> Self {
-        self.extra = HeaderValue::from_str(hash).ok().map(|value| (CONTENT_HASH, value));
+        self.extra = HeaderValue::from_bytes(hash.as_bytes()).ok().map(|value| (CONTENT_HASH, value));
         self
     }
 

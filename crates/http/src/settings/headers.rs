@@ -19,7 +19,7 @@ impl ResponseHeaders {
             let wrong =
                 || format!("http_config.response_headers: `{name}: {value}` is not a valid HTTP header");
             let key = HeaderName::from_bytes(name.as_bytes()).with_context(wrong)?;
-            anyhow::Ok((key, HeaderValue::from_str(value).with_context(wrong)?))
+            anyhow::Ok((key, HeaderValue::from_bytes(value.as_bytes()).with_context(wrong)?))
         };
         fields.iter().map(field).collect::<anyhow::Result<_>>().map(Self)
     }
@@ -49,6 +49,7 @@ mod tests {
         let fields =
             |name: &str, value: &str| ResponseHeaders::new(&[(name.to_owned(), value.to_owned())].into());
         assert!(fields("Access-Control-Allow-Origin", "*").is_ok());
+        assert!(fields("X-Site", "Zürich").is_ok());
         for (name, value) in [("a b", "x"), ("A", "x\ny")] {
             let error = fields(name, value).unwrap_err().to_string();
             assert!(error.contains(&format!("`{name}: {value}` is not a valid HTTP header")), "{error}");

@@ -50,7 +50,7 @@ impl CheckRequest {
     }
 
     pub(super) fn build(&self) -> Result<Request<Full<Bytes>>, String> {
-        let host = HeaderValue::from_str(&self.url[Position::BeforeHost..Position::AfterPort]);
+        let host = HeaderValue::from_bytes(self.url[Position::BeforeHost..Position::AfterPort].as_bytes());
         let host = host.map_err(|error| error.to_string())?;
         let target = &self.url[Position::BeforePath..Position::AfterQuery];
         let request = Request::builder().method(self.method.clone()).uri(target);
@@ -97,7 +97,9 @@ impl CheckRequest {
             }
         }
         let loses_tls = self.url.scheme() == "https" && next.scheme() == "http";
-        if !loses_tls && let Ok(referer) = HeaderValue::from_str(&self.url[..Position::AfterQuery]) {
+        if !loses_tls
+            && let Ok(referer) = HeaderValue::from_bytes(self.url[..Position::AfterQuery].as_bytes())
+        {
             self.headers.insert(REFERER, referer);
         }
         self.url = without_user(next);
@@ -110,7 +112,8 @@ fn parse_headers(header: &BTreeMap<String, Vec<String>>) -> Result<HeaderMap, St
     for (name, values) in header {
         let name = HeaderName::from_bytes(name.as_bytes()).map_err(|error| error.to_string())?;
         for value in values {
-            let value = HeaderValue::from_str(value).map_err(|error| format!("header {name}: {error}"))?;
+            let value = HeaderValue::from_bytes(value.as_bytes())
+                .map_err(|error| format!("header {name}: {error}"))?;
             // `Host` is replaced, not appended: a request has only one.
             if name == HOST {
                 headers.insert(HOST, value);
@@ -147,7 +150,7 @@ fn basic_auth(url: &Url) -> Option<HeaderValue> {
     }
     let encoded = format!("{}:{}", url.username(), url.password().unwrap_or_default());
     let credentials: Vec<u8> = percent_decode_str(&encoded).collect();
-    HeaderValue::from_str(&format!("Basic {}", STANDARD.encode(credentials))).ok()
+    HeaderValue::from_bytes(format!("Basic {}", STANDARD.encode(credentials)).as_bytes()).ok()
 }
 
 fn without_user(mut url: Url) -> Url {

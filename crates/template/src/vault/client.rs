@@ -146,8 +146,8 @@ impl Vault {
             ("X-Vault-Wrap-TTL", wrap_ttl),
         ] {
             if !text.is_empty() {
-                let mut value =
-                    HeaderValue::from_str(text).with_context(|| format!("{name} has invalid characters"))?;
+                let mut value = HeaderValue::from_bytes(text.as_bytes())
+                    .with_context(|| format!("{name} has invalid characters"))?;
                 value.set_sensitive(true);
                 request = request.header(name, value);
             }

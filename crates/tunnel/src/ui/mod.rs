@@ -109,8 +109,9 @@ impl Site {
                         "the session cannot use the machine's token",
                     );
                 }
-                let own =
-                    HeaderValue::from_str(self.access.token.expose()).ok().filter(|token| !token.is_empty());
+                let own = HeaderValue::from_bytes(self.access.token.expose().as_bytes())
+                    .ok()
+                    .filter(|token| !token.is_empty());
                 let access = if self.access.is_read_only { "read-only" } else { "read-write" };
                 with_access(self.forward(request, entered.or(own)).await, access)
             }

@@ -197,7 +197,7 @@ async fn method_headers_and_body_of_a_check_are_sent() {
         method: "PUT".to_owned(),
         header: BTreeMap::from([
             ("Host".to_owned(), vec!["web.example".to_owned()]),
-            ("X-Two".to_owned(), vec!["a".to_owned(), "b".to_owned()]),
+            ("X-Two".to_owned(), vec!["a".to_owned(), "zürich".to_owned()]),
             ("User-Agent".to_owned(), vec!["mine".to_owned()]),
         ]),
         body: "ping".to_owned(),
@@ -207,7 +207,7 @@ async fn method_headers_and_body_of_a_check_are_sent() {
     };
     assert_eq!(probe(&kind).await.0, Status::Passing);
     let request = requests.lock()[0].to_ascii_lowercase();
-    for line in ["put / http/1.1", "host: web.example", "x-two: a", "x-two: b", "user-agent: mine"] {
+    for line in ["put / http/1.1", "host: web.example", "x-two: a", "x-two: zürich", "user-agent: mine"] {
         assert_eq!(request.matches(&format!("{line}\r\n")).count(), 1, "{line} in {request}");
     }
     assert!(!request.contains("consul"), "{request}");
