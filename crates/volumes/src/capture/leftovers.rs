@@ -23,6 +23,7 @@ pub(super) struct Marker(String);
 struct Process {
     id: Pid,
     parent: Option<Pid>,
+    is_marked: bool,
 }
 
 impl Marker {
@@ -63,17 +64,31 @@ impl Marker {
         Ok(())
     }
 
+    /// The marked processes and their descendants. The environment of a process cannot be read while it starts a program.
     fn find(&self, is_candidate: &dyn Fn(&Path) -> bool) -> anyhow::Result<Vec<Process>> {
-        let marked = |entry: fs::DirEntry| {
+        let running = |entry: fs::DirEntry| {
             let id = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
             let directory = Some(entry.path()).filter(|directory| is_candidate(directory))?;
-            let variables = fs::read(directory.join("environ")).ok()?;
-            variables.split(|byte| *byte == 0).find(|variable| *variable == self.0.as_bytes())?;
             let status = fs::read_to_string(directory.join("status")).ok()?;
-            let parent = status.lines().find_map(|line| line.strip_prefix("PPid:")?.trim().parse().ok());
-            Some(Process { id, parent: parent.and_then(Pid::from_raw) })
+            let field = |name| status.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
+            if field("State:")?.starts_with('Z') {
+                return None;
+            }
+            let variables = fs::read(directory.join("environ")).unwrap_or_default();
+            Some(Process {
+                id,
+                parent: field("PPid:")?.parse().ok().and_then(Pid::from_raw),
+                is_marked: variables.split(|byte| *byte == 0).any(|variable| variable == self.0.as_bytes()),
+            })
         };
-        Ok(fs::read_dir("/proc").context("cannot list the processes")?.flatten().filter_map(marked).collect())
+        let all = fs::read_dir("/proc").context("cannot list the processes")?.flatten().filter_map(running);
+        let (mut unvisited, mut others): (Vec<_>, Vec<_>) = all.partition(|process| process.is_marked);
+        let mut found = Vec::new();
+        while let Some(process) = unvisited.pop() {
+            unvisited.extend(others.extract_if(.., |other| other.parent == Some(process.id)));
+            found.push(process);
+        }
+        Ok(found)
     }
 }
 
@@ -96,7 +111,7 @@ mod tests {
             child
         };
         let marker = Marker::new();
-        let mut dump = start(&marker, "sh -c 'echo; exec sleep 600'; exit 7");
+        let mut dump = start(&marker, "env -u COREDISCOVER_DUMP sh -c 'echo; exec sleep 600'; exit 7");
         let mut other = start(&Marker::new(), "echo; exec sleep 600");
         marker.end_among(&|process| process.join("cwd").read_link().is_ok_and(|cwd| cwd == path)).unwrap();
         let (status, is_running) = (dump.wait().unwrap(), other.try_wait().unwrap().is_none());
