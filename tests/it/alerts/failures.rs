@@ -36,6 +36,11 @@ fn events_wait_for_a_receiver_that_is_down_and_survive_a_restart() {
         });
         assert!(output.contains("status 503") && !output.contains(SECRET), "{output}");
     }
+    // The agent saves the status of its checks every two seconds, and would otherwise return with the critical one.
+    eventually(TIMEOUT, "the passing status is saved", || {
+        let saved = std::fs::read_to_string(server.data().join("checks/state/all.json")).ok()?;
+        (saved.contains("web") && !saved.to_lowercase().contains("critical")).then_some(())
+    });
     server.kill();
     receiver.refuse_with(None);
     server.start();

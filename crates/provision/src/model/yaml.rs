@@ -329,7 +329,7 @@ mod tests {
 
     #[test]
     fn errors_and_deep_nesting_are_reported_with_a_position() {
-        assert_eq!(parse("a: \"b\nc: d\n").unwrap_err().line, 2);
+        assert_eq!(parse("a: b\nc: \"d\ne: f\n").unwrap_err().line, 2, "the line of the unclosed quote");
         assert!(parse(&"- ".repeat(1000)).unwrap_err().reason.contains("nesting"));
         assert!(parse("").unwrap().is_none());
     }
