@@ -8,8 +8,6 @@ use std::cell::Cell;
 pub enum Mutant {
     /// A server grants its vote without having persisted it.
     VoteNotPersisted,
-    /// A leader that restarts continues to lead in its old term.
-    LeaderResumesTerm,
     /// A server loses the last entry of its log when it starts.
     AcknowledgedEntryDropped,
     /// The log reports entries as written that it has not synced.

@@ -16,12 +16,11 @@
 //!
 //! # Design decisions
 //!
-//! - openraft is pinned to the pre-release 0.10.0-alpha.37. Version 0.9 waits for each log flush, and 0.10 pipelines
-//!   them.
+//! - openraft is pinned to one version, because its types are part of our messages and files, and patch releases have
+//!   changed its timers. `consensus/wire.rs` has the messages that no longer match its types.
 //! - The log storage is our own. It uses preallocated segments, and one write and one fdatasync for each batch of
 //!   entries.
-//! - openraft's restoring of leadership after a restart is turned off, and a restarted voter does not vote for one
-//!   lease period. Otherwise lease-based reads could miss writes.
+//! - A restarted voter neither votes nor stands for one lease period. Otherwise lease-based reads could miss writes.
 //! - The feature `testing` adds the hooks and injected faults of the agent's simulations. They must have no effect
 //!   outside a simulation, because Cargo also enables the feature in the binary that integration tests run.
 

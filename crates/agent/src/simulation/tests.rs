@@ -26,9 +26,8 @@ fn restarted_leader_does_not_resume_its_old_term() {
         [Step::Wait { ms: 2060 }, Step::PowerOff { machine: 1 }, Step::Wait { ms: 470 }],
         [Step::SlowDisk { machine: 2, max_delay_ms: 152 }],
     );
-    guards(
+    replay(
         &Clusters,
-        Mutant::LeaderResumesTerm,
         8,
         &[&before[..], &slow, &[Step::Wait { ms: 230 }, Step::Wait { ms: 30 }, Step::Kill { machine: 2 }]]
             .concat(),

@@ -1,4 +1,6 @@
 //! Tests a follower that receives many Raft requests at once, as it does after its process was paused.
+//!
+//! A snapshot that waited behind other requests made a pre-release of openraft panic (databendlabs/openraft#2116).
 
 use std::sync::Arc;
 

@@ -14,8 +14,8 @@ use tokio::time::sleep_until;
 use super::state::ServerState;
 use super::timing::HEARTBEAT_QUIET;
 
-/// Wake-up interval of a server that sends no heartbeats. The value is arbitrary, since a change of its role or of the membership
-/// wakes the task.
+/// Wake-up interval of a server that sends no heartbeats. The value is arbitrary, since any change of Raft's state wakes
+/// the task.
 const IDLE: Duration = Duration::from_hours(1);
 /// Interval of the heartbeats that this module triggers while reads need the lease: [`HEARTBEAT`](super::timing::HEARTBEAT), rounded
 /// down to a period of [`next_tick`].

@@ -19,6 +19,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::AppendEntriesRequest;
 use tokio::time::Instant;
 
+use super::candidacy::Pause;
 use super::log::{Room, Space, weight};
 use super::state::{Leader, Server, ServerState};
 use super::types::{NodeId, TypeConfig};
@@ -97,11 +98,11 @@ fn text(space: &Space, name: &str, dir: &str) -> Option<String> {
 }
 
 /// State that [`ServerState::handle_disk_space`] keeps between calls.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Watch {
     leaderless: Option<Instant>,
-    /// Whether this server refrains from starting elections.
-    stands_back: bool,
+    /// Set while this server refrains from starting elections.
+    stands_back: Option<Pause>,
 }
 
 impl Server {
@@ -199,11 +200,10 @@ impl ServerState {
         }
         let leaderless = watch.leaderless.get_or_insert_with(Instant::now).elapsed();
         let only_voter = self.raft.voter_ids().count() <= 1;
-        let stands = stands(room, only_voter, leaderless);
-        // Set this only when it changes, because elections are also disabled right after startup (see
-        // `start.rs`).
-        if std::mem::replace(&mut watch.stands_back, !stands) == stands {
-            self.raft.runtime_config().elect(stands);
+        if stands(room, only_voter, leaderless) {
+            watch.stands_back = None;
+        } else {
+            watch.stands_back.get_or_insert_with(|| self.candidacy.pause());
         }
         if room == Room::Enough {
             self.alone.store(false, Ordering::Relaxed);

@@ -15,7 +15,7 @@ use super::state::{Server, ServerState};
 use super::timing::LEADER_SILENCE_MAX;
 use super::types::{NodeId, Peer};
 
-/// Timeout for a membership change, for which a majority must store two entries.
+/// Timeout for a membership change, for which a majority must store one or two entries.
 const CHANGE_WAIT: Duration = Duration::from_secs(10);
 /// How long a leadership transfer may take before it counts as failed. A healthy one takes milliseconds, and stopping a
 /// machine waits for it.
@@ -123,7 +123,8 @@ impl Server {
             .context("cannot promote a server to voter")
     }
 
-    /// Replaces a voter with a learner in one joint change (invariant I4).
+    /// Replaces a voter with a learner in one change (invariant I4). Raft makes it a joint change unless every old
+    /// majority overlaps every new one.
     ///
     /// # Errors
     /// When this server is not the leader, or `new` is not a learner.
@@ -171,13 +172,12 @@ impl Server {
         let is_voter = |id: &NodeId| self.state.raft.voter_ids().any(|voter| voter == *id);
         let Some(target) = to.or_else(|| self.best_successor()).filter(is_voter) else { return Ok(()) };
         let _no_lease = self.state.lease.pause();
+        // If the target fails, this server would win the next election, although it is about to stop. It stands again
+        // only if no other server takes over in time.
+        let _no_candidacy = self.state.candidacy.pause();
         self.state.raft.trigger().transfer_leader(target).await.context("Raft has stopped")?;
         let other = leaders.wait_for(|leader| leader.as_ref().is_some_and(|leader| !leader.here));
         let changed = tokio::time::timeout(TRANSFER_WAIT, other).await.map(|changed| changed.map(drop));
-        if changed.is_err() && self.state.raft.voter_ids().count() <= 1 {
-            // Raft would otherwise wait forever for the target, which is not a voter any more.
-            self.state.raft.trigger().elect(false).await.context("Raft has stopped")?;
-        }
         changed
             .with_context(|| format!("no server took over leadership within {TRANSFER_WAIT:?}"))?
             .context("Raft has stopped")?;
@@ -189,9 +189,12 @@ impl Server {
         let metrics = metrics.borrow_watched();
         let replication = metrics.replication.as_ref()?;
         let voters = metrics.membership_config.membership().voter_ids();
-        voters
-            .filter(|id| *id != metrics.id)
-            .max_by_key(|id| replication.get(id).copied().flatten().map(|log_id| log_id.index))
+        let heartbeats = metrics.heartbeat.as_ref()?;
+        // In an idle cluster, a server that has died still has the whole log.
+        voters.filter(|id| *id != metrics.id).max_by_key(|id| {
+            let stored = replication.get(id).copied().flatten().map(|log_id| log_id.index);
+            (stored, heartbeats.get(id).copied().flatten().map(|heard| *heard))
+        })
     }
 }
 

@@ -5,6 +5,7 @@
 
 #[cfg(test)]
 mod backlog_tests;
+mod candidacy;
 mod clock;
 mod commit_notices;
 #[cfg(test)]

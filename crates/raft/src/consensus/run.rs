@@ -60,7 +60,7 @@ impl ServerState {
             // Raft may be blocked on a record that is waiting for disk space.
             self.log.give_up();
         }
-        if let Err(error) = self.raft.shutdown().await {
+        if let Err(error) = self.raft.try_shutdown().await {
             tracing::warn!(%error, "Raft did not stop cleanly");
         }
         let log = self.log.clone();

@@ -170,25 +170,13 @@ impl Service {
     }
 }
 
-/// Installs a leader's snapshot once Raft has completed all earlier requests.
-///
-/// openraft forgets the log ids that a snapshot covers as soon as it accepts the snapshot. If the installation then
-/// waits behind an earlier request, openraft tries to apply those entries, and panics (databendlabs/openraft#2116).
-/// The response to an empty append shows that no earlier request is waiting.
+/// Installs a leader's snapshot.
 pub(super) async fn install_snapshot(
     follower: &Raft,
     vote: Vote,
     meta: SnapshotMeta,
     snapshot: Bytes,
 ) -> Result<SnapshotReply, RemoteError> {
-    let barrier = openraft::raft::AppendEntriesRequest {
-        vote,
-        prev_log_id: None,
-        entries: Vec::new(),
-        leader_commit: None,
-    };
-    // If the vote is outdated, the installation reports that too.
-    let _answer = raft(follower.append_entries(barrier).await)?;
     let snapshot = openraft::type_config::alias::SnapshotOf::<TypeConfig, Bytes> { meta, snapshot };
     raft(follower.install_full_snapshot(vote, snapshot).await).map(Some)
 }

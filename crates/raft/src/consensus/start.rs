@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::candidacy::Candidacy;
 use super::data::{Data, open_data};
 use super::feed::Feed;
 use super::lease::Lease;
@@ -68,7 +69,8 @@ impl Server {
                 .await
                 .context("cannot start Raft")?;
             let votes_from = Instant::now() + silence_after_start(&raft).await?;
-            start_elections(&raft, votes_from, settings.platform.random_share(), &spawner);
+            let candidacy = Candidacy::new(raft.clone());
+            start_elections(&candidacy, votes_from, settings.platform.random_share(), &spawner);
             let stop = spawner.stop_token();
             let state = Arc::new_cyclic(|weak: &std::sync::Weak<ServerState>| {
                 let fetch_index = |mode: ReadMode| {
@@ -99,6 +101,7 @@ impl Server {
                     contact: Mutex::new(None),
                     is_cut_off: AtomicBool::new(false),
                     lease: Lease::default(),
+                    candidacy,
                     reads_default,
                     reads_consistent,
                     autopilot: Mutex::default(),
@@ -166,15 +169,14 @@ async fn silence_after_start(raft: &Raft) -> anyhow::Result<Duration> {
 
 /// Enables elections from `votes_from` on. `share`, in `[0, 1)`, adds jitter, so that the servers of a
 /// restarted cluster do not all start an election at once.
-fn start_elections(raft: &Raft, votes_from: Instant, share: f64, spawner: &Spawner) {
+fn start_elections(candidacy: &Candidacy, votes_from: Instant, share: f64, spawner: &Spawner) {
     if votes_from <= Instant::now() {
         return;
     }
-    raft.runtime_config().elect(false);
+    let pause = candidacy.pause();
     let begin = votes_from + ELECTION_MIN.mul_f64(share);
-    let raft = raft.clone();
     spawner.start_short("first election", async move {
         tokio::time::sleep_until(begin).await;
-        raft.runtime_config().elect(true);
+        drop(pause);
     });
 }

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::candidacy::Candidacy;
 use super::directory::Directory;
 use super::feed::Feed;
 use super::lease::Lease;
@@ -57,6 +58,7 @@ pub(super) struct ServerState {
     /// Whether this server is the leader but has not heard from a majority for a while.
     pub(super) is_cut_off: AtomicBool,
     pub(super) lease: Lease,
+    pub(super) candidacy: Candidacy,
     pub(super) reads_default: Barrier,
     pub(super) reads_consistent: Barrier,
     /// Weak, because autopilot holds this server: otherwise both would leak when the machine becomes a client.

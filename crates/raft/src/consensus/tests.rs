@@ -453,6 +453,23 @@ async fn leadership_transfer_completes_promptly() {
     until_written(cluster.all[leader].server(), "k").await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cluster_accepts_writes_after_a_transfer_to_a_dead_server() {
+    let mut cluster = Machines::born(18, 3).await;
+    let leader = cluster.leader().await;
+    let dead = (leader + 1) % 3;
+    cluster.all[dead].stop().await;
+    let server = cluster.all[leader].server();
+    // This pause overlaps that of the transfer, as one for a full disk does.
+    let pause = server.state.candidacy.pause();
+    // The third server may or may not take over in time.
+    let _late = server.transfer_leadership(Some(cluster.all[dead].id)).await.is_err();
+    assert!(!server.state.raft.runtime_config().is_elect_enabled());
+    drop(pause);
+    assert!(server.state.raft.runtime_config().is_elect_enabled());
+    until_written(server, "k").await;
+}
+
 /// An autopilot stub that either responds to commands or hangs.
 struct StubAutopilot {
     responds: bool,

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use openraft::{Config, SnapshotPolicy};
 
-/// The leader's heartbeat interval. Three intervals (390 ms) fit into the lease ([`ELECTION_MAX`], 400 ms),
-/// so the lease survives two lost heartbeats in a row. Four (520 ms) fit into the shortest election timeout
-/// (560 ms, see [`ELECTION_MIN`]), so three lost heartbeats cause no election.
+/// The leader's heartbeat interval. Three intervals (390 ms) fit into the lease ([`ELECTION_MAX`], 400 ms), and four (520 ms)
+/// into the shortest election timeout (560 ms, see [`ELECTION_MIN`]). So a heartbeat may be two intervals late before the lease
+/// ends, and three before an election. A follower gets its next heartbeat only once the last one was answered or has failed.
 pub(super) const HEARTBEAT: Duration = Duration::from_millis(130);
 /// The heartbeat interval while nothing is written and no read needs the lease. It is longer because
 /// heartbeats are most of an idle leader's work. It is still shorter than the lease (400 ms), and a heartbeat
@@ -52,10 +52,7 @@ pub(super) fn raft_config() -> Config {
         snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_ENTRIES),
         max_in_snapshot_log_to_keep: ENTRIES_KEPT,
         enable_pre_vote: Some(true),
-        // Otherwise a leader that was killed and restarts at once would continue in its old term, which is
-        // unsafe for two reasons. Without a new entry it does not know the commit index, so its reads could
-        // miss writes that it acknowledged. And entries go to the followers before they are on the leader's
-        // own disk, so it could write different entries in place of those that it lost.
+        // Otherwise a leader that restarts would ask for votes at once, before its elections can be paused (`candidacy.rs`).
         enable_leader_restore: Some(false),
         ..Config::default()
     };
@@ -66,9 +63,6 @@ pub(super) fn raft_config() -> Config {
             snapshot_policy: SnapshotPolicy::LogsSinceLast(48),
             max_in_snapshot_log_to_keep: 24,
             replication_lag_threshold: 64,
-            enable_leader_restore: histories::mutants::is(histories::mutants::Mutant::LeaderResumesTerm)
-                .then_some(true)
-                .or(config.enable_leader_restore),
             ..config
         }
     } else {

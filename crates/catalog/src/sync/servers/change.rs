@@ -17,7 +17,7 @@ pub enum ServerChange {
     AddLearner(ServerMember),
     /// Promote this learner to a voter.
     Promote(u64),
-    /// Replace a voter with a learner, in one joint change.
+    /// Replace a voter with a learner, in one change.
     Replace {
         /// Raft id of the voter that is removed.
         old: u64,
