@@ -239,7 +239,7 @@ fn survivor_at_a_lost_servers_address_can_recover_the_cluster() {
 /// orderings are tried. The search seed selects the first survivor and the faults during the recovery.
 #[test]
 fn detects_injected_double_recovery() {
-    let recorded = 1;
+    let recorded = 0;
     let signs = ["several successors", "two successors"];
     let found = finds_among(Mutant::RecoveredTwice, recorded, &signs, 0..128, |seed| {
         let case = u8::try_from(seed).unwrap();
@@ -262,7 +262,7 @@ fn client_that_crashed_while_leaving_can_be_promoted_after_it_returns() {
     guards(
         &Clusters,
         Mutant::ReturnNotReported,
-        490,
+        143,
         &[&left[..], &[Step::Wait { ms: 370 }, Step::Leave { machine: 2 }, Step::PowerOff { machine: 2 }]]
             .concat(),
     );
@@ -350,13 +350,13 @@ fn detects_injected_cluster_faults() {
     let faults: [(Mutant, u64, &[&str]); 11] = [
         (
             Mutant::VoteNotPersisted,
-            105,
+            154,
             &["two leaders in term", "must GE last_leader_log_ids", "applied a different entry"],
         ),
         (Mutant::AcknowledgedEntryDropped, 1, &lost),
         (Mutant::SyncSkipped, 1, &lost),
-        (Mutant::UncommittedShown, 5, &["differs from the committed state"]),
-        (Mutant::ReadWithoutLease, 91, &["stale or unknown value"]),
+        (Mutant::UncommittedShown, 1, &["differs from the committed state"]),
+        (Mutant::ReadWithoutLease, 31, &["stale or unknown value"]),
         (Mutant::ReadsForgetTheUntold, 6, &["stale or unknown value"]),
         (Mutant::WatcherNotWoken, 1, &["missed a change"]),
         (Mutant::RetiredTakenIn, 1, &["which was retired, votes again", "s without faults: "]),
@@ -364,7 +364,7 @@ fn detects_injected_cluster_faults() {
         (Mutant::RemovedBeforeReplaced, 1, &["a server is removed without a replacement"]),
         (
             Mutant::AddressesNotFollowed,
-            21,
+            140,
             &["s without faults: ", "no request succeeds although no fault is active"],
         ),
     ];

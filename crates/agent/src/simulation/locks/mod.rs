@@ -188,7 +188,7 @@ fn detects_injected_session_faults_after_leader_disruption() {
     // Each number is the seed that most recently detected the fault.
     let faults: [(Mutant, u64, LeaderDisruption); 2] = [
         (Mutant::RenewedWithoutLease, 2, LeaderDisruption(cut_off)),
-        (Mutant::AbsenceCounted, 11, LeaderDisruption(relieved)),
+        (Mutant::AbsenceCounted, 2, LeaderDisruption(relieved)),
     ];
     for (fault, recorded, histories) in faults {
         assert!(
