@@ -35,6 +35,8 @@ pub enum Mutant {
     OldAddressesAsked,
     /// A server that was retired becomes a server again.
     RetiredTakenIn,
+    /// A client that is being promoted runs the leader's tasks before it has the servers' data.
+    NomineeLeads,
     /// A new server is added, but the dead one that it should replace is not removed.
     AddedInsteadOfReplaced,
     /// A dead server is replaced in two changes, removal first, instead of one.

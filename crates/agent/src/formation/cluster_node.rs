@@ -427,7 +427,8 @@ async fn publish_state(
         };
         let leader = leaders
             .as_mut()
-            .is_some_and(|leaders| leaders.borrow_and_update().as_ref().is_some_and(|leader| leader.here));
+            .is_some_and(|leaders| leaders.borrow_and_update().as_ref().is_some_and(|leader| leader.here))
+            && part.can_lead();
         let wanted = tags.tags(shown(&part), &belonging);
         if announced.as_ref() != Some(&wanted) {
             gossip.set_tags(checked(wanted.clone())?).await;

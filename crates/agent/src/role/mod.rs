@@ -91,6 +91,24 @@ pub(super) struct Part {
     pub(super) raft_id: u64,
     /// The nomination that made the machine a server; `None` if its configuration did.
     pub(super) nomination: Option<u64>,
+    /// Whether the server is still being promoted. It can already win an election, but the shared replica is still a client's,
+    /// which lacks the KV entries and the servers' tables.
+    pub(super) is_nominee: bool,
+}
+
+impl Part {
+    fn client(raft_id: u64) -> Self {
+        Self { server: None, raft_id, nomination: None, is_nominee: false }
+    }
+
+    /// Whether the tasks of a leader may run here. On a client's replica, they would find no units, keys or tokens.
+    pub(super) fn can_lead(&self) -> bool {
+        #[cfg(test)]
+        if histories::mutants::is(histories::mutants::Mutant::NomineeLeads) {
+            return true;
+        }
+        !self.is_nominee
+    }
 }
 
 /// The machine and its current role.
@@ -153,12 +171,12 @@ impl Roles {
             let running = RunningServer::open(&machine, &gossip, identity, listener, router, replica).await?;
             let nomination = (!start.by_flags).then_some(0);
             let server = running.server.clone();
-            let part = Part { server: Some(server.clone()), raft_id, nomination };
+            let part = Part { server: Some(server.clone()), raft_id, nomination, is_nominee: false };
             (Running::Server(running), part, Arc::new(server))
         } else {
             let running = RunningClient::open(&machine, &gossip, identity)?;
             let inner = Arc::new(running.client.clone());
-            (Running::Client(running), Part { server: None, raft_id, nomination: None }, inner)
+            (Running::Client(running), Part::client(raft_id), inner)
         };
         let (switch, recoveries) = Switch::new(inner);
         let roles = Self {
@@ -302,7 +320,7 @@ impl Roles {
         };
         tracing::warn!(reason, "audit: this machine is no longer a server and continues as a client");
         self.switch.close().await;
-        self.show(Part { server: None, raft_id: 0, nomination: None });
+        self.show(Part::client(0));
         server.end().await;
         self.end_life()?;
         self.open_client(self.cluster())
@@ -398,6 +416,7 @@ impl Roles {
             server: Some(running.server.clone()),
             raft_id,
             nomination: Some(nomination.serial),
+            is_nominee: true,
         });
         if !self.until_it_votes(&running, &staging, nomination.serial).await {
             tracing::warn!("audit: the nomination of this machine ended: it stays a client");
@@ -409,6 +428,7 @@ impl Roles {
         staging.attach(self.machine.replica.clone());
         self.switch.set(Arc::new(running.server.clone()));
         self.nominee.lock().take();
+        self.part.send_modify(|part| part.is_nominee = false);
         tracing::info!("audit: this machine is a server now");
         let group = client.group.clone();
         self.machine.spawner.start_short("former client", async move {
@@ -421,7 +441,7 @@ impl Roles {
     /// Stops a nominated server that is not a voter yet, if there is one.
     async fn drop_nominee(&self) -> anyhow::Result<()> {
         let Some(group) = self.nominee.lock().take() else { return Ok(()) };
-        self.show(Part { server: None, raft_id: 0, nomination: None });
+        self.show(Part::client(0));
         group.end().await;
         self.end_life()
     }

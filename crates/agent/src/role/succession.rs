@@ -138,7 +138,7 @@ impl Roles {
         tracing::warn!(%successor, "audit: the cluster was recovered: this machine joins its successor as a client");
         self.switch.close().await;
         self.drop_nominee().await?;
-        self.show(Part { server: None, raft_id: 0, nomination: None });
+        self.show(Part::client(0));
         match running {
             Running::Server(server) => {
                 server.group.end().await;
@@ -220,6 +220,7 @@ impl Roles {
             server: Some(opened.server.clone()),
             raft_id: opened.identity.node(),
             nomination: Some(0),
+            is_nominee: false,
         });
         self.switch.set(Arc::new(opened.server.clone()));
         drop(attempt);

@@ -17,7 +17,8 @@ use corediscover_catalog::schedule::rows::{Phase, SignedUnit};
 use corediscover_catalog::state::{Command, TableCommand};
 use corediscover_host::simulation::running;
 use histories::chance::Chance;
-use histories::explore::{Histories, explore};
+use histories::explore::{Histories, explore, finds_among};
+use histories::mutants::Mutant;
 use parking_lot::Mutex;
 
 use super::plan::Step;
@@ -186,6 +187,18 @@ fn play(seed: u64, steps: &[Step], story: Option<&mut Vec<String>>) -> (u64, u32
 #[test]
 fn replicas_keep_their_stable_addresses_under_random_faults() {
     explore(&Allocation, RUNS);
+}
+
+/// Found by simulation: a leaving leader handed over to its replacement, which still had a client's catalog without any units.
+#[test]
+fn replicas_keep_their_addresses_when_a_client_replaces_the_leader() {
+    let replace_a_server = |seed: u64| {
+        let machine = u8::try_from(seed % 3).unwrap();
+        play(seed, &[Step::Wait { ms: 3500 }, Step::Leave { machine }, Step::Wait { ms: 2500 }], None);
+    };
+    let recorded = 3;
+    let found = finds_among(Mutant::NomineeLeads, recorded, &["has lost"], 0..100, replace_a_server);
+    replace_a_server(found.expect("the fault was not detected"));
 }
 
 #[test]
