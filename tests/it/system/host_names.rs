@@ -110,7 +110,10 @@ fn commands_use_the_configured_dns_servers_and_explain_lookup_failures() {
         assert!(code == 1 && errors.contains(host) && errors.contains(&cause), "{code}: {errors}");
     };
     etc.write("resolv.conf", &format!("nameserver {closed}\n"));
-    fails("dns.node.consul", format!("the DNS server {closed} does not respond (cannot connect)"));
+    fails(
+        "dns.node.consul",
+        format!("the DNS server {closed} does not respond (io error: Connection refused"),
+    );
     etc.write("resolv.conf", &format!("nameserver {dns}\n"));
     fails("none.node.consul", format!("not in /etc/hosts, and the DNS server {dns} has no address for it"));
     etc.write("resolv.conf", &format!("nameserver {dns}\noptions use-vc\n"));
