@@ -50,7 +50,7 @@ impl AppendAnswer {
 pub(super) struct VoteQuestion {
     pub(super) vote: Vote,
     pub(super) last_log_id: Option<LogId>,
-    /// Whether the leader of the previous term has told the candidate to take over.
+    /// Whether the leader of the previous term has asked the candidate to take over.
     #[serde(default)]
     pub(super) leadership_transfer: bool,
 }
