@@ -16,8 +16,8 @@
 //!
 //! # Design decisions
 //!
-//! - openraft is pinned to one version, because its types are part of our messages and files, and patch releases have
-//!   changed its timers. `consensus/wire.rs` has the messages that no longer match its types.
+//! - openraft is pinned to one version, because its types are part of our messages and files, and our timeouts depend
+//!   on its timers. `consensus/wire.rs` has the messages whose encoding differs from that of its types.
 //! - The log storage is our own. It uses preallocated segments, and one write and one fdatasync for each batch of
 //!   entries.
 //! - A restarted voter neither votes nor stands for one lease period. Otherwise lease-based reads could miss writes.

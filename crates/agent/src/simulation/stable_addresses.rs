@@ -189,7 +189,7 @@ fn replicas_keep_their_stable_addresses_under_random_faults() {
     explore(&Allocation, RUNS);
 }
 
-/// Found by simulation: a leaving leader handed over to its replacement, which still had a client's catalog without any units.
+/// A leaving leader can hand over to its replacement while that still has a client's catalog, which has no units.
 #[test]
 fn replicas_keep_their_addresses_when_a_client_replaces_the_leader() {
     let replace_a_server = |seed: u64| {

@@ -112,7 +112,6 @@ async fn query(name: &Name, server: SocketAddr, configuration: &ResolvConf) -> O
         }
         NetError::Dns(DnsError::NoRecordsFound(_)) => Failure::NotFound(server),
         NetError::Dns(DnsError::ResponseCode(code)) => Failure::Rejected(server, code.to_string()),
-        // hickory reports a closed port and a missing route in this way.
         NetError::NoConnections => Failure::Unreachable(server, "cannot connect".to_owned()),
         other => Failure::Unreachable(server, other.to_string()),
     };
