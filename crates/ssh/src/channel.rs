@@ -5,13 +5,15 @@ use std::os::fd::{BorrowedFd, OwnedFd};
 use std::str::FromStr as _;
 
 use anyhow::Context as _;
-use corediscover_host::hint::WithHint as _;
+use corediscover_host::hint::{WithHint as _, fault};
 use nix::sys::signal::Signal;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use ssh2::{BlockDirections, Channel, ErrorCode, Session};
 
 /// Bytes transferred at once; an SSH packet holds 32 KiB.
 pub(super) const CHUNK_BYTES: usize = 32 << 10;
+/// libssh2 sends a command line in one packet, whose payload must be shorter than 34,744 bytes.
+const COMMAND_BYTES_MAX: usize = 34_700;
 /// Maximum time to wait on the socket before its state is checked again.
 const POLL_WAIT: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };
 /// A shell reports a process killed by a signal as this exit code plus the signal's number.
@@ -44,6 +46,20 @@ const TIMEOUT_ADVICE: &str =
 /// command has exited.
 pub(super) fn still_runs(channel: &mut Channel) -> bool {
     channel.wait_close().is_err_and(|error| error.code() == ErrorCode::Session(WOULD_BLOCK))
+}
+
+/// Starts a command line in the channel.
+pub(super) fn execute(channel: &mut Channel, command: &str) -> anyhow::Result<()> {
+    if command.len() > COMMAND_BYTES_MAX {
+        return Err(fault(
+            format!(
+                "the quoted command has {} bytes, but at most {COMMAND_BYTES_MAX} can be sent through SSH",
+                command.len()
+            ),
+            "pass the long text as the command's standard input, or in a file",
+        ));
+    }
+    granted(channel.exec(command), "the machine refused to run the command")
 }
 
 /// Checks the reply to a channel request; `denial` is the error message if the request was denied. If no

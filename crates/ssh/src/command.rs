@@ -11,7 +11,7 @@ use rustix::event::PollFlags;
 use ssh2::{Channel, ErrorCode};
 
 use super::channel::{
-    CHUNK_BYTES, Lost, NonBlockingGuard, directions, exit_code, granted, or_lost, ready, still_runs, wait,
+    CHUNK_BYTES, NonBlockingGuard, directions, execute, exit_code, or_lost, ready, still_runs, wait,
 };
 use super::confirmation::{self, Confirmation};
 use super::input::Input;
@@ -25,8 +25,6 @@ const REFUSED_MAX: Duration = Duration::from_secs(5);
 /// Delay before a refused channel is retried.
 const REFUSED_WAIT: Duration = Duration::from_millis(20);
 const RUNNER_INPUT_BYTES_MAX: usize = 1 << 20;
-const CLOSED_ADVICE: &str = "sshd has closed the session, and the command may still be running. If `ChannelTimeout` is set in the \
-                             machine's sshd_config, raise it";
 
 /// An output stream of a remote program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,6 +85,20 @@ impl Connection {
     ) -> anyhow::Result<i32> {
         let mut channel = self.start(&confirmation::of_program(words))?;
         self.pump(&mut channel, Input::of(input), limit, &|| false, sink)
+    }
+
+    /// Like [`Connection::run_streaming`], but streams `input` to the program, and has no timeout.
+    ///
+    /// # Errors
+    /// If the connection is lost, `input` cannot be read, or `sink` fails.
+    pub fn run_with_input(
+        &self,
+        words: &[&str],
+        input: BorrowedFd<'_>,
+        sink: &mut dyn FnMut(Stream, &[u8]) -> anyhow::Result<()>,
+    ) -> anyhow::Result<i32> {
+        let mut channel = self.start(&confirmation::of_program(words))?;
+        self.pump(&mut channel, Input::streamed(&[], input), None, &|| false, sink)
     }
 
     /// Runs a command line in the remote user's shell and streams its output to `sink`.
@@ -188,7 +200,7 @@ impl Connection {
     fn start(&self, command: &str) -> anyhow::Result<Channel> {
         let _paused = self.keepalive.pause();
         let mut channel = self.open_channel()?;
-        granted(channel.exec(command), "the machine refused to run the command")?;
+        execute(&mut channel, command)?;
         Ok(channel)
     }
 
@@ -205,7 +217,7 @@ impl Connection {
         let _paused = self.keepalive.pause();
         let unblocked = NonBlockingGuard::new(&self.session);
         let mut buffer = vec![0; CHUNK_BYTES];
-        let mut confirmation = Confirmation::default();
+        let mut confirmation = Confirmation::on_stderr();
         loop {
             let mut moved = false;
             for from in [Stream::Stdout, Stream::Stderr] {
@@ -241,10 +253,7 @@ impl Connection {
         }
         drop(unblocked);
         pass_on(&confirmation.release(), sink)?;
-        match exit_code(channel)? {
-            0 if !confirmation.has_arrived() => Err(Lost).hint(CLOSED_ADVICE),
-            code => Ok(code),
-        }
+        confirmation.check(exit_code(channel)?)
     }
 }
 

@@ -9,7 +9,8 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::termios::{OptionalActions, Winsize, isatty, tcgetwinsize};
 
 use super::Connection;
-use super::channel::{NonBlockingGuard, directions, exit_code, granted, ready, still_runs};
+use super::channel::{NonBlockingGuard, directions, execute, exit_code, granted, ready, still_runs};
+use super::confirmation::{self, Confirmation};
 use super::modes::ModesGuard;
 
 /// Terminal type if `TERM` is not set.
@@ -56,7 +57,7 @@ impl Connection {
         let reply = channel.request_pty(terminal, None, Some((columns, rows, 0, 0)));
         granted(reply, "the machine refused to allocate a terminal")?;
         match command {
-            Some(command) => granted(channel.exec(command), "the machine refused to run the command")?,
+            Some(command) => execute(&mut channel, command)?,
             None => granted(channel.shell(), "the machine refused to start a shell")?,
         }
         // Pass on every key, including Ctrl-C.
@@ -113,6 +114,25 @@ impl Connection {
         drop(unblocked);
         drop(raw);
         exit_code(&mut channel)
+    }
+
+    /// Like [`Connection::run_in_terminal`], for a program with exactly these arguments. It also detects that sshd has
+    /// closed the session before the program has ended.
+    ///
+    /// # Errors
+    /// If standard input is not a terminal, or the connection or the session is lost.
+    pub fn run_program_in_terminal(
+        &self,
+        words: &[&str],
+        terminal: Option<&str>,
+        sink: &mut dyn FnMut(&[u8]) -> anyhow::Result<()>,
+    ) -> anyhow::Result<i32> {
+        let line = confirmation::of_program_in_terminal(words);
+        let mut confirmation = Confirmation::on_terminal();
+        let code =
+            self.run_in_terminal(Some(&line), terminal, &mut |bytes| sink(&confirmation.filter(bytes)))?;
+        sink(&confirmation.release())?;
+        confirmation.check(code)
     }
 }
 

@@ -59,6 +59,8 @@ fn application_is_operated_from_a_workstation_that_reaches_one_machine() {
     update_sends_one_layer(&project, &machines);
     documented_commands_work(&project);
     files_are_copied_in_both_directions(&project);
+    long_quoted_argument_arrives(&project);
+    terminal_reports_how_its_command_has_ended(&project, &machines);
     stopped_containers_survive_a_reboot(&project, &machines);
     other_machines_are_reached_through_the_first(&project, &machines, &network);
     dead_machine_is_only_noted(&project, &machines);
@@ -125,6 +127,28 @@ fn files_are_copied_in_both_directions(project: &Project) {
     assert_has(&project.refusal("corediscover app cp web:/copied/note missing"), "web-1 on host-");
     project.refusal("tar -c 'my files' | head -c 1M | corediscover app cp - db:/data");
     assert_eq!(project.run("corediscover app exec db ls /data; ls -A | grep -e missing -e -cp- || true"), "");
+}
+
+fn long_quoted_argument_arrives(project: &Project) {
+    let values = "('a'),".repeat(2000);
+    assert_eq!(project.run(&format!(r#"corediscover app exec db printf %s "{values}""#)), values);
+}
+
+fn terminal_reports_how_its_command_has_ended(project: &Project, machines: &[Machine]) {
+    let in_terminal = |command: &str| {
+        project.run(&format!(
+            r#"script -qec 'corediscover app --timeout 1m exec db {command}' /dev/null && echo status=0 || echo "status=$?""#
+        ))
+    };
+    let output = in_terminal("tty");
+    assert!(output.contains("/dev/pts/") && output.ends_with("\r\nstatus=0\n"), "{output:?}");
+    assert_has(&in_terminal("false"), "status=1\n");
+
+    let (home, settings) = (project.home("db", machines), "/etc/ssh/sshd_config.d/idle.conf");
+    home.shell(&format!("echo 'ChannelTimeout session:*=10s' >{settings} && systemctl restart ssh"));
+    let output = in_terminal("sleep 1000");
+    assert!(output.contains("ChannelTimeout") && output.ends_with("status=255\n"), "{output}");
+    home.shell(&format!("rm {settings} && systemctl restart ssh"));
 }
 
 fn stopped_containers_survive_a_reboot(project: &Project, machines: &[Machine]) {

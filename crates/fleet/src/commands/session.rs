@@ -1,8 +1,8 @@
 //! The SSH connections through which another crate works with a cluster that has the scheduler.
 
+use std::os::fd::AsFd as _;
 use std::sync::OnceLock;
 
-use corediscover_base::shell::command_line;
 use corediscover_catalog::schedule::SIGNERS_FILE;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::signer::{Signer, parse_file};
@@ -149,13 +149,15 @@ impl Machine {
         has_terminal: bool,
         output: &mut dyn Console,
     ) -> anyhow::Result<u8> {
-        let command = command_line(&self.words_as_root(words));
+        let words = self.words_as_root(words);
         let code = if has_terminal {
             let terminal = std::env::var("TERM").ok();
             self.connection
-                .run_in_terminal(Some(&command), terminal.as_deref(), &mut |bytes| output.bytes(bytes))
+                .run_program_in_terminal(&words, terminal.as_deref(), &mut |bytes| output.bytes(bytes))
         } else {
-            ssh::stream(self, &command, true, output)
+            ssh::relay_output(output, |sink| {
+                self.connection.run_with_input(&words, std::io::stdin().as_fd(), sink)
+            })
         };
         ssh::exit_status(self, code, output)
     }

@@ -149,15 +149,19 @@ fn run_there(
              forward it",
         );
     }
-    stream(machine, &command, forwards_input, output)
+    relay_output(output, |sink| {
+        if forwards_input {
+            machine.connection.follow_with_input(&command, std::io::stdin().as_fd(), sink)
+        } else {
+            machine.connection.follow(&command, sink)
+        }
+    })
 }
 
-/// Runs a command line without a terminal, and passes its output on; returns its exit code.
-pub(super) fn stream(
-    machine: &Machine,
-    command: &str,
-    forwards_input: bool,
+/// Passes on the output of the remote command that `run` executes without a terminal, and returns its exit code.
+pub(super) fn relay_output(
     output: &mut dyn Console,
+    run: impl FnOnce(&mut dyn FnMut(Stream, &[u8]) -> anyhow::Result<()>) -> anyhow::Result<i32>,
 ) -> anyhow::Result<i32> {
     // Buffer for an incomplete line of standard error.
     let mut begun: Vec<u8> = Vec::new();
@@ -175,11 +179,7 @@ pub(super) fn stream(
         }
         Ok(())
     };
-    let code = if forwards_input {
-        machine.connection.follow_with_input(command, std::io::stdin().as_fd(), &mut sink)
-    } else {
-        machine.connection.follow(command, &mut sink)
-    };
+    let code = run(&mut sink);
     if !begun.is_empty() {
         output.verbatim_note(&String::from_utf8_lossy(&begun));
     }

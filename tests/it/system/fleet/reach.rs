@@ -143,6 +143,16 @@ fn ssh_passes_arguments_unchanged_and_returns_the_exit_code() {
 }
 
 #[test]
+fn command_that_exceeds_an_ssh_packet_is_refused_with_the_limit() {
+    let user = User::new();
+    let machine = Machine::new("host-1").authorize(&user.key()).start();
+    let text = "x".repeat(34_400);
+    assert_eq!(user.run_ok(&[&machine], &["ssh", "host-1", "printf", &text]), text);
+    let (code, _, stderr) = user.on(&[&machine], &["ssh", "host-1", "printf", &"x".repeat(35_000)]);
+    assert!(code == 1 && stderr.contains("at most 34700 can be sent through SSH"), "{stderr}");
+}
+
+#[test]
 fn command_that_closes_its_outputs_may_outlast_the_timeout() {
     let user = User::new();
     let machine = Machine::new("host-1").authorize(&user.key()).start();
