@@ -48,7 +48,7 @@ QUICK_TOOLS := etcd:etcd-server etcdctl:etcd-client dig:bind9-dnsutils haproxy:h
 SYSTEM_TOOLS := ip:iproute2 iptables:iptables mkfs.ext4:e2fsprogs unshare:util-linux nsenter:util-linux setpriv:util-linux \
   mmdebstrap:mmdebstrap cloud-init:cloud-init ignition-validate:ignition vagrant:vagrant ruby:ruby docker-compose:docker-compose \
   sshd:openssh-server xz:xz-utils dbus-daemon:dbus-daemon chromium:chromium redis-server:redis-server docker-registry:docker-registry \
-  musl-gcc:musl-tools
+  musl-gcc:musl-tools tcsh:tcsh fish:fish
 SLOW_TOOLS := prometheus:prometheus /usr/sbin/collectd:collectd-core \
   patroni:patroni $(PYTHON)/consul:python3-consul pip:python3-pip $(PYTHON)/pytest:python3-pytest \
   $(PYTHON)/pytest_asyncio:python3-pytest-asyncio $(PYTHON)/pytest_rerunfailures*:python3-pytest-rerunfailures \

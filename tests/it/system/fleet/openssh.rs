@@ -280,17 +280,22 @@ fn errors_explain_sshd_settings_that_prevent_access() {
 }
 
 #[test]
-fn works_when_the_login_shell_is_tcsh() {
-    let user = User::new();
-    let machine = Machine::new("host-1").with_user(&user.key());
-    let users = machine.read("passwd").replace(":/:/bin/sh\n", ":/:/usr/local/bin/tcsh\n");
-    machine.put("passwd", &users, 0o644);
-    // Emulate the relevant behaviour of tcsh: inside quotes, it rejects line breaks and expands `!`.
-    let shell = "#!/bin/sh\ncase $2 in\n*'\n'*) echo \"Unmatched '''.\" >&2; exit 1 ;;\n\
-                 *!*) echo 'Event not found.' >&2; exit 1 ;;\nesac\nexec /bin/sh \"$@\"\n";
-    machine.put("bin/tcsh", shell, 0o755);
-    let machine = machine.start();
-    let core = machine.target().replace("root@", "core@");
-    let (code, _, stderr) = user.fleet(&["--accept-new", "--machines", &core, "list-units"]);
-    assert_eq!(code, 0, "{stderr}");
+fn works_when_the_login_shell_is_tcsh_or_fish() {
+    for shell in ["/usr/bin/tcsh", "/usr/bin/fish"] {
+        let user = User::new();
+        let machine = Machine::new("host-1").with_user(&user.key());
+        let users = machine.read("passwd").replace(":/:/bin/sh\n", &format!(":/:{shell}\n"));
+        machine.put("passwd", &users, 0o644);
+        let machine = machine.start();
+        let core = machine.target().replace("root@", "core@");
+        let fleet = |words: &[&str]| user.fleet(&[&["--accept-new", "--machines", &core], words].concat());
+        let (code, _, stderr) = fleet(&["list-units"]);
+        assert_eq!(code, 0, "{shell}: {stderr}");
+        // Inside quotes, tcsh rejects line breaks and expands `!`, and fish removes backslashes.
+        let (code, stdout, stderr) =
+            fleet(&["ssh", "host-1", "printf", "%s|", "a\nb", "it's!", r"\\", "$HOME"]);
+        assert_eq!((code, stdout.as_str()), (0, "a\nb|it's!|\\\\|$HOME|"), "{shell}: {stderr}");
+        let (code, _, stderr) = fleet(&["ssh", "host-1", "exit 7"]);
+        assert_eq!(code, 7, "{shell}: {stderr}");
+    }
 }
