@@ -180,6 +180,10 @@ impl<'a> Images<'a> {
                     .find(builder, name, &machines, reporter)
                     .with_context(|| format!("services.{name}.image"))?,
             };
+            if image.has_digest() && self.chosen.get(name).is_some_and(|old| old.reference == image.reference)
+            {
+                self.warn_about_platform(name, &image, &machines, reporter.console);
+            }
             found.insert(source, image.clone());
             self.chosen.insert(name.to_owned(), image);
         }
@@ -284,6 +288,30 @@ impl<'a> Images<'a> {
             .console
             .note(&format!("note: {node} cannot pull {source}, so this computer's image is used: {error}"));
         Ok(image)
+    }
+
+    /// A version does not record its platform, so a changed `platform` replaces no image.
+    fn warn_about_platform(
+        &self,
+        name: &str,
+        kept: &Image,
+        machines: &[(String, &dyn Host)],
+        console: &mut dyn Console,
+    ) {
+        let Some(platform) = self.platform(name) else { return };
+        let mut copies = machines
+            .iter()
+            .filter_map(|(node, machine)| Some((node, machine.inspect_image(&kept.reference).ok()?)));
+        if let Some((node, inspection)) = copies.next()
+            && !is_for(&inspection, Some(platform))
+        {
+            console.note(&format!(
+                "warning: {name} asks for the platform {platform}, but keeps {}, which {node} has for {}. \
+                 To change the platform, choose a tag or a digest that exists only for {platform}",
+                kept.source,
+                inspection.architecture.unwrap_or_default()
+            ));
+        }
     }
 
     /// Whether a registry has the image that Docker has described. Only a pull shows that for a digest that Docker has

@@ -15,6 +15,10 @@ use crate::model::{Problem, short_digest};
 
 pub(super) const KEY: &str = "volumes";
 
+fn has_drive_letter(path: &str) -> bool {
+    matches!(path.as_bytes(), [letter, b':', b'/' | b'\\', ..] if letter.is_ascii_alphabetic())
+}
+
 impl Builder<'_> {
     /// Returns all problems, so that the operator can make all choices at once.
     pub(super) fn add_mounts(&mut self) -> Vec<Problem> {
@@ -28,6 +32,14 @@ impl Builder<'_> {
     }
 
     fn add_mount(&mut self, mount: &compose::Mount) -> Result<(), Problem> {
+        if let Some(path) = [&mount.source, &mount.target].into_iter().find(|path| has_drive_letter(path)) {
+            let reason = format!("Compose reads {path} as a path on a Windows drive");
+            return Err(self.problem(
+                KEY,
+                reason,
+                "use a volume name of at least two characters, or a Linux path",
+            ));
+        }
         match mount.kind {
             MountKind::Volume if mount.source.is_empty() => self.add_anonymous(
                 mount.copied_from.as_deref().unwrap_or(self.name),

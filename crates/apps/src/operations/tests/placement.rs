@@ -81,6 +81,34 @@ fn image_that_lacks_the_requested_platform_is_refused() {
 }
 
 #[test]
+fn changed_platform_of_a_deployed_image_is_reported() {
+    let cluster = TestCluster::new();
+    let deploy =
+        |platform| cluster.run(&Command::Deploy(json!({"web": {"image": "web:1", "platform": platform}})));
+    deploy("linux/amd64").assert_success();
+    let unchanged = deploy("linux/amd64");
+    assert!(!unchanged.output.contains("platform"), "{}", unchanged.output);
+    deploy("linux/arm64")
+        .assert_success()
+        .assert_prints("asks for the platform linux/arm64, but keeps web:1");
+}
+
+#[test]
+fn volume_name_that_compose_reads_as_a_drive_letter_is_explained() {
+    // This is Compose's output for `d:/d` and `e:/e:ro`.
+    for mount in [
+        json!({"type": "volume", "target": "d:/d"}),
+        json!({"type": "bind", "source": "e:/e", "target": "ro"}),
+    ] {
+        let deploy = Command::Deploy(json!({"web": {"image": "web:1", "volumes": [mount]}}));
+        TestCluster::new()
+            .run(&deploy)
+            .assert_failure()
+            .assert_prints("a volume name of at least two characters");
+    }
+}
+
+#[test]
 fn unreachable_machine_is_not_taken_for_one_that_lacks_a_path() {
     let cluster = TestCluster::new();
     cluster.put_data("host-1", "/srv/media");
