@@ -87,18 +87,21 @@ impl Connection {
         self.pump(&mut channel, Input::of(input), limit, &|| false, sink)
     }
 
-    /// Like [`Connection::run_streaming`], but streams `input` to the program, and has no timeout.
+    /// Like [`Connection::follow_until`], for a program with exactly these arguments. It does not wait for a cancelled
+    /// program to exit.
     ///
     /// # Errors
-    /// If the connection is lost, `input` cannot be read, or `sink` fails.
+    /// If the connection is lost, `input` cannot be read, `sink` fails, or the program is cancelled.
     pub fn run_with_input(
         &self,
         words: &[&str],
         input: BorrowedFd<'_>,
+        is_cancelled: &dyn Fn() -> bool,
         sink: &mut dyn FnMut(Stream, &[u8]) -> anyhow::Result<()>,
     ) -> anyhow::Result<i32> {
         let mut channel = self.start(&confirmation::of_program(words))?;
-        self.pump(&mut channel, Input::streamed(&[], input), None, &|| false, sink)
+        let code = self.pump(&mut channel, Input::streamed(&[], input), None, is_cancelled, sink);
+        code.inspect_err(|_| self.abandon(channel))
     }
 
     /// Runs a command line in the remote user's shell and streams its output to `sink`.
@@ -195,6 +198,13 @@ impl Connection {
                 }
             }
         }
+    }
+
+    /// Closes the channel of a command that may still be running. sshd would acknowledge that only once the command has exited.
+    pub(super) fn abandon(&self, channel: Channel) {
+        let _paused = self.keepalive.pause();
+        let _unblocked = NonBlockingGuard::new(&self.session);
+        drop(channel);
     }
 
     fn start(&self, command: &str) -> anyhow::Result<Channel> {

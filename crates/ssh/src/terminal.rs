@@ -3,10 +3,11 @@
 use std::io::{Read as _, Write as _};
 use std::os::fd::AsFd as _;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 use corediscover_host::hint::fault;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::termios::{OptionalActions, Winsize, isatty, tcgetwinsize};
+use ssh2::Channel;
 
 use super::Connection;
 use super::channel::{NonBlockingGuard, directions, execute, exit_code, granted, ready, still_runs};
@@ -43,14 +44,38 @@ impl Connection {
         terminal: Option<&str>,
         sink: &mut dyn FnMut(&[u8]) -> anyhow::Result<()>,
     ) -> anyhow::Result<i32> {
-        let stdin = std::io::stdin();
-        if !isatty(&stdin) {
+        let mut channel = self.open_terminal(command, terminal)?;
+        self.relay_terminal(&mut channel, &|| false, sink)
+    }
+
+    /// Like [`Connection::run_with_input`], but runs the program in this terminal.
+    ///
+    /// # Errors
+    /// If standard input is not a terminal, the connection or the session is lost, or the program is cancelled.
+    pub fn run_program_in_terminal(
+        &self,
+        words: &[&str],
+        terminal: Option<&str>,
+        is_cancelled: &dyn Fn() -> bool,
+        sink: &mut dyn FnMut(&[u8]) -> anyhow::Result<()>,
+    ) -> anyhow::Result<i32> {
+        let mut channel = self.open_terminal(Some(&confirmation::of_program_in_terminal(words)), terminal)?;
+        let mut confirmation = Confirmation::on_terminal();
+        let code = self
+            .relay_terminal(&mut channel, is_cancelled, &mut |bytes| sink(&confirmation.filter(bytes)))
+            .inspect_err(|_| self.abandon(channel))?;
+        sink(&confirmation.release())?;
+        confirmation.check(code)
+    }
+
+    fn open_terminal(&self, command: Option<&str>, terminal: Option<&str>) -> anyhow::Result<Channel> {
+        if !isatty(std::io::stdin()) {
             return Err(fault(
                 "a shell needs a terminal, but standard input is not one",
                 "specify a command to run instead: `corediscover fleet ssh MACHINE COMMAND`",
             ));
         }
-        let mut size = window();
+        let size = window();
         let mut channel = self.open_channel()?;
         let (columns, rows) = (size.ws_col.into(), size.ws_row.into());
         let terminal = terminal.unwrap_or(TERMINAL_DEFAULT);
@@ -60,6 +85,18 @@ impl Connection {
             Some(command) => execute(&mut channel, command)?,
             None => granted(channel.shell(), "the machine refused to start a shell")?,
         }
+        Ok(channel)
+    }
+
+    /// Transfers the keys and the output until the command exits, and returns its exit code.
+    fn relay_terminal(
+        &self,
+        channel: &mut Channel,
+        is_cancelled: &dyn Fn() -> bool,
+        sink: &mut dyn FnMut(&[u8]) -> anyhow::Result<()>,
+    ) -> anyhow::Result<i32> {
+        let stdin = std::io::stdin();
+        let mut size = window();
         // Pass on every key, including Ctrl-C.
         let raw = ModesGuard::new(&stdin, OptionalActions::Now, rustix::termios::Termios::make_raw)?;
         let _paused = self.keepalive.pause();
@@ -80,8 +117,12 @@ impl Connection {
                 moved |= count > 0;
                 typed.drain(..count);
             }
-            if channel.eof() && !moved && !still_runs(&mut channel) {
+            if channel.eof() && !moved && !still_runs(channel) {
                 break;
+            }
+            // libssh2 cannot close the channel while a packet is only partly sent.
+            if is_cancelled() && !directions(&self.session).contains(PollFlags::OUT) {
+                bail!("the command was interrupted");
             }
             if moved {
                 continue;
@@ -113,26 +154,7 @@ impl Connection {
         }
         drop(unblocked);
         drop(raw);
-        exit_code(&mut channel)
-    }
-
-    /// Like [`Connection::run_in_terminal`], for a program with exactly these arguments. It also detects that sshd has
-    /// closed the session before the program has ended.
-    ///
-    /// # Errors
-    /// If standard input is not a terminal, or the connection or the session is lost.
-    pub fn run_program_in_terminal(
-        &self,
-        words: &[&str],
-        terminal: Option<&str>,
-        sink: &mut dyn FnMut(&[u8]) -> anyhow::Result<()>,
-    ) -> anyhow::Result<i32> {
-        let line = confirmation::of_program_in_terminal(words);
-        let mut confirmation = Confirmation::on_terminal();
-        let code =
-            self.run_in_terminal(Some(&line), terminal, &mut |bytes| sink(&confirmation.filter(bytes)))?;
-        sink(&confirmation.release())?;
-        confirmation.check(code)
+        exit_code(channel)
     }
 }
 

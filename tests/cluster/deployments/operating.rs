@@ -61,6 +61,8 @@ fn application_is_operated_from_a_workstation_that_reaches_one_machine() {
     files_are_copied_in_both_directions(&project);
     long_quoted_argument_arrives(&project);
     terminal_reports_how_its_command_has_ended(&project, &machines);
+    interrupted_run_leaves_nothing_behind(&project, &machines);
+    run_cannot_be_detached(&project);
     stopped_containers_survive_a_reboot(&project, &machines);
     other_machines_are_reached_through_the_first(&project, &machines, &network);
     dead_machine_is_only_noted(&project, &machines);
@@ -135,9 +137,11 @@ fn long_quoted_argument_arrives(project: &Project) {
 }
 
 fn terminal_reports_how_its_command_has_ended(project: &Project, machines: &[Machine]) {
+    // At the end of its input, script(1) would type a control character.
+    project.run("mkfifo keyboard");
     let in_terminal = |command: &str| {
         project.run(&format!(
-            r#"script -qec 'corediscover app --timeout 1m exec db {command}' /dev/null && echo status=0 || echo "status=$?""#
+            r#"script -qec 'corediscover app --timeout 1m exec db {command}' /dev/null <>keyboard && echo status=0 || echo "status=$?""#
         ))
     };
     let output = in_terminal("tty");
@@ -149,6 +153,31 @@ fn terminal_reports_how_its_command_has_ended(project: &Project, machines: &[Mac
     let output = in_terminal("sleep 1000");
     assert!(output.contains("ChannelTimeout") && output.ends_with("status=255\n"), "{output}");
     home.shell(&format!("rm {settings} && systemctl restart ssh"));
+}
+
+fn interrupted_run_leaves_nothing_behind(project: &Project, machines: &[Machine]) {
+    let run = r#"corediscover app --timeout 1m run web sh -c "trap exit TERM; echo ready; sleep 1d & wait""#;
+    // Killing script(1) closes its terminal.
+    for (command, signal) in
+        [(format!("env {run}"), "INT"), (format!("script -qec '{run}' /dev/null"), "KILL")]
+    {
+        project.run_until_ready_and_kill(&command, signal);
+        until_ok(TIMEOUT, || {
+            let mut left = project.run("corediscover fleet list-unit-files");
+            left.extend(machines.iter().map(|machine| machine.run(&["docker", "ps", "--all"])));
+            if left.contains("run-") { Err(left) } else { Ok(()) }
+        });
+    }
+}
+
+fn run_cannot_be_detached(project: &Project) {
+    let output = project.run(
+        r#": >shown
+        { until grep -q ready shown; do sleep 0.2; done; printf '\020\021\n'; until grep -q status= shown; do sleep 0.2; done; } |
+          script -qec 'corediscover app --timeout 1m run web sh -c "echo ready; read keys; exit 5"; echo status=$?' /dev/null >shown
+        cat shown"#,
+    );
+    assert!(output.contains("status=5") && !output.contains("warning"), "{output}");
 }
 
 fn stopped_containers_survive_a_reboot(project: &Project, machines: &[Machine]) {

@@ -49,6 +49,17 @@ impl Project {
         self.workstation.expect(1, script)
     }
 
+    /// Starts a program whose input stays open, and sends it a signal once it has printed "ready".
+    #[track_caller]
+    pub(super) fn run_until_ready_and_kill(&self, program: &str, signal: &str) {
+        self.run(&format!(
+            "rm -f input && mkfifo input && : >output
+            {program} <>input >output &
+            until grep -q ready output; do kill -0 $!; sleep 0.2; done
+            kill -{signal} $! && ! wait $!"
+        ));
+    }
+
     /// Replaces the Compose file. The `app` commands then act on the application that it names.
     pub(super) fn write(&self, compose: &str) {
         self.workstation.write("compose.yaml", compose);

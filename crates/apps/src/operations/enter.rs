@@ -1,5 +1,6 @@
 //! `app exec` and `app run`.
 
+use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -10,6 +11,7 @@ use corediscover_host::console::Console;
 use corediscover_host::hint::{causes, fault};
 use corediscover_scheduler::fleetctl::scheduled::is_online;
 use corediscover_scheduler::model::progress::{Progress, progress};
+use corediscover_scheduler::operations::interruption::Interruption;
 use corediscover_scheduler::operations::sealing::Sealer;
 
 use super::connection::not_connected;
@@ -28,6 +30,9 @@ use crate::model::target::Target;
 
 /// The time for a machine to install a unit, which may include a pull.
 const INSTALL_WAIT: Duration = Duration::from_mins(10);
+/// Docker's client exits with status 0 when it is detached, and we would then remove a container that has not finished.
+/// Detaching cannot be turned off, so Ctrl-P Ctrl-Q is replaced by a sequence that nobody types.
+const NO_DETACHING: &str = "--detach-keys=ctrl-^,ctrl-@,ctrl-^,ctrl-@,ctrl-^,ctrl-@";
 
 /// Runs a command in a replica's container. Without `index`, it prefers a healthy replica.
 pub fn exec(
@@ -83,7 +88,7 @@ pub fn exec(
     }
     words.extend(["--", &container]);
     words.extend(command.command.iter().map(String::as_str));
-    machine.run_interactively(&words, command.has_terminal, console)
+    machine.run_interactively(&words, command.has_terminal, &|| false, console)
 }
 
 /// The unit that gives a machine the service's files. It is loaded, but never started.
@@ -139,13 +144,20 @@ pub fn run(
         &Sealer::default(),
         console,
     )?;
+    // The container and the unit are removed after a signal too.
+    let interruption = Interruption::defer()?;
+    // Under nohup, neither stream is a terminal, and SIGHUP must stay ignored.
+    if std::io::stdin().is_terminal() || std::io::stderr().is_terminal() {
+        interruption.defer_hangup()?;
+    }
     signed.store(&remote, &snapshot.overview, std::slice::from_ref(&wanted))?;
-    let result = start(&session, &remote, name, command, console);
+    let result = start(&session, &remote, name, command, &|| interruption.is_pending(), console);
     if let Err(error) =
         remote.cluster.overview().and_then(|overview| submission::destroy(&remote, &overview, [unit.clone()]))
     {
         console.note(&format!("warning: cannot destroy {unit}: {}", causes(&error)));
     }
+    interruption.deliver()?;
     result
 }
 
@@ -154,10 +166,11 @@ fn start(
     remote: &Remote<'_>,
     name: UnitName<'_>,
     command: &OneOff,
+    is_interrupted: &dyn Fn() -> bool,
     console: &mut dyn Console,
 ) -> anyhow::Result<u8> {
     let unit = name.unit();
-    let overview = remote.cluster.poll(INSTALL_WAIT, |overview| {
+    let overview = remote.cluster.poll_unless(is_interrupted, INSTALL_WAIT, |overview| {
         !matches!(progress(overview, &unit, None, true), Progress::Waiting(_))
     })?;
     if let Progress::Waiting(reason) | Progress::Failed(reason) = progress(&overview, &unit, None, true) {
@@ -174,12 +187,20 @@ fn start(
     let machine = session.machine(&overview, node).ok_or_else(|| not_connected(node))?;
     let create = [machine.program(), "app", "create-container", "--one-off", &unit];
     machine.run_as_root(&create, &serde_json::to_vec(command)?)?.expect_success("creating the container")?;
-    let code = machine.run_interactively(
-        &["docker", "start", "--attach", "--interactive", &name.container()],
-        command.has_terminal,
-        console,
-    );
+    let attach = ["docker", "start", "--attach", "--interactive", NO_DETACHING, &name.container()];
+    let code = if is_interrupted() {
+        Err(anyhow::anyhow!("the command was interrupted"))
+    } else {
+        machine.run_interactively(&attach, command.has_terminal, is_interrupted, console)
+    };
     // Docker removes the container when it exits, but the session may have ended first.
-    machine.run_as_root(&[machine.program(), "app", "remove-container", &unit], &[]).ok();
+    let removal = machine.run_as_root(&[machine.program(), "app", "remove-container", &unit], &[]);
+    if let Err(error) = removal.and_then(|response| response.expect_success("removing the container")) {
+        console.note(&format!(
+            "warning: {} may still be running on {node}: {}",
+            name.container(),
+            causes(&error)
+        ));
+    }
     code
 }

@@ -185,5 +185,5 @@ fn execute(
     }
     words.extend(["--", container]);
     words.extend(options.command.iter().map(String::as_str));
-    machine.run_interactively(&words, has_terminal, output)
+    machine.run_interactively(&words, has_terminal, &|| false, output)
 }

@@ -142,21 +142,24 @@ impl Machine {
         self.survey.all_units().find(|unit| unit.name == PROXY).map(|unit| unit.active == "active")
     }
 
-    /// Runs a command as root with this process's input and output, and returns its exit status.
+    /// Runs a command as root with this process's input and output, and returns its exit status. It fails as soon as
+    /// `is_cancelled` returns true.
     pub fn run_interactively(
         &self,
         words: &[&str],
         has_terminal: bool,
+        is_cancelled: &dyn Fn() -> bool,
         output: &mut dyn Console,
     ) -> anyhow::Result<u8> {
         let words = self.words_as_root(words);
         let code = if has_terminal {
             let terminal = std::env::var("TERM").ok();
-            self.connection
-                .run_program_in_terminal(&words, terminal.as_deref(), &mut |bytes| output.bytes(bytes))
+            self.connection.run_program_in_terminal(&words, terminal.as_deref(), is_cancelled, &mut |bytes| {
+                output.bytes(bytes)
+            })
         } else {
             ssh::relay_output(output, |sink| {
-                self.connection.run_with_input(&words, std::io::stdin().as_fd(), sink)
+                self.connection.run_with_input(&words, std::io::stdin().as_fd(), is_cancelled, sink)
             })
         };
         ssh::exit_status(self, code, output)

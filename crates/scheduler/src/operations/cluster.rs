@@ -110,7 +110,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Like [`Cluster::poll`], but fails as soon as `is_interrupted` returns true.
-    pub(super) fn poll_unless(
+    pub fn poll_unless(
         &self,
         is_interrupted: impl Fn() -> bool,
         wait: Duration,

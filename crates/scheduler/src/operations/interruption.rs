@@ -1,9 +1,9 @@
-//! Defers SIGINT and SIGTERM during a rolling update, so that the command can print the state that it leaves.
+//! Defers SIGINT and SIGTERM so that a command can clean up, or print the state that it leaves.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::{flag, low_level};
 
 /// A handler cannot be removed again, so all deferrals of a process share one set of handlers.
@@ -37,6 +37,12 @@ impl Interruption {
             flag::register_usize(signal, this.signal.clone(), usize::try_from(signal)?)?;
         }
         Ok(this)
+    }
+
+    /// Also defers SIGHUP. It is never fatal, because both the kernel and the shell send it when a terminal is closed.
+    pub fn defer_hangup(&self) -> anyhow::Result<()> {
+        flag::register_usize(SIGHUP, self.signal.clone(), usize::try_from(SIGHUP)?)?;
+        Ok(())
     }
 
     pub fn is_pending(&self) -> bool {
