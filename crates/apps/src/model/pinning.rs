@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use corediscover_catalog::schedule::application::{ANCHOR_PREFIX, UnitName};
+use corediscover_catalog::schedule::application::{ANCHOR_PREFIX, RUN_PREFIX, UnitName};
 use corediscover_catalog::schedule::rows::SignedUnit;
 use corediscover_scheduler::model::trial::Trial;
 use corediscover_scheduler::model::unit_data::Store;
@@ -144,6 +144,10 @@ impl Group {
         for (name, description) in &snapshot.descriptions {
             let Some(pin) = snapshot.overview.pins.get(name) else { continue };
             let instance = UnitName::parse(name).map_or("", |name| name.instance);
+            // The unit of an `app run` that was killed stays on its machine when the data is restored elsewhere.
+            if instance.starts_with(RUN_PREFIX) {
+                continue;
+            }
             let holds = description.stores(instance).any(|other| other == *store)
                 || description.written(instance).any(|other| other.overlaps(store));
             let is_foreign = application_of(name) != Some(self.first().application);

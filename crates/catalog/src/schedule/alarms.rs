@@ -9,7 +9,7 @@ use corediscover_base::shell::{command_line, quote};
 use corediscover_base::unit_file::template_of;
 
 use super::Schedule;
-use super::application::{Declaration, UnitName, accept_data_command, outdated_copy_advice};
+use super::application::{Declaration, RUN_PREFIX, UnitName, accept_data_command, outdated_copy_advice};
 use super::attachments::{DIGEST_KEY, depends_on_instance};
 use super::detail::{MISSING_BUNDLES, WAITS_FOR_DATA};
 use super::jobs::JobReport;
@@ -131,6 +131,12 @@ fn of_transfer(name: &str, Transfer { from, to, .. }: &Transfer) -> Alarm {
 
 fn of_lost_pin(name: &str, node: &str, problem: &str, table: &Schedule) -> Alarm {
     let message = format!("{name} waits for {node}, to which it is pinned");
+    if UnitName::parse(name).is_some_and(|name| name.instance.starts_with(RUN_PREFIX)) {
+        let cause = format!(
+            "{problem}. The unit is left over from `corediscover app run`, and has no data of its own"
+        );
+        return alarm(message, &cause, fleet("destroy", name));
+    }
     let declared = table.units.get(name).and_then(|unit| Declaration::read(name, &unit.signed.text));
     let has_backups = declared.is_some_and(|declared| declared.get(Declaration::BACKUP).is_some());
     // Unpinning would start the service without its data.

@@ -97,6 +97,11 @@ fn database_is_restored_elsewhere_after_its_machine_is_cut_off_or_destroyed() {
     assert_eq!(webhook.events(), [""; 0], "a healthy cluster sends nothing");
     only_the_machines_reach_the_backups(first, &survivors, &project.backups()[0]);
 
+    // This leaves a unit on the database's machine.
+    project.run_until_ready_and_kill(
+        "env corediscover app --timeout 1m run db sh -c 'echo ready; read line'",
+        "KILL",
+    );
     set_cut_off(first, &survivors, true);
     assert_has(
         &webhook.wait_for(&format!("started the data of shop/db on {} is unavailable", first.name)),
@@ -105,6 +110,9 @@ fn database_is_restored_elsewhere_after_its_machine_is_cut_off_or_destroyed() {
     let [restore] = manual::lines("Restoring after the loss of a machine");
     project.run(&format!("COREDISCOVER_MACHINES={} {restore}", survivors[0].name));
     bank.audit(acknowledged);
+    let warnings = project
+        .run(&format!("COREDISCOVER_MACHINES={} corediscover fleet list-unit-files 2>&1", survivors[0].name));
+    assert_has(&warnings, "left over from `corediscover app");
     // The machine that is cut off still runs the old database, which takes writes that the new one never sees.
     first.run(&["docker", "exec", DATABASE, "psql", "-c", "CREATE TABLE only_on_the_old_machine ()"]);
     let acknowledged = bank.transfer();
@@ -112,6 +120,8 @@ fn database_is_restored_elsewhere_after_its_machine_is_cut_off_or_destroyed() {
     returned_machine_keeps_its_copy_stopped(first, bank);
     assert_eq!(Bank(first).audit(acknowledged), acknowledged);
     webhook.wait_for(&format!("resolved the data of shop/db on {} is unavailable", first.name));
+    assert_has(&project.run("corediscover deploy"), "shop is up to date");
+    project.run("corediscover fleet destroy $(corediscover fleet list-unit-files | grep -o 'app.shop.db@run-.*service')");
 
     let second = project.home("db", &machines);
     let (survivors, bank) = (others(&machines, second), Bank(first));
