@@ -142,12 +142,14 @@ fn panic_prints_a_backtrace_with_function_names() {
     let dir = tempfile::tempdir().unwrap();
     let (program, _container) = extract_binary(dir.path());
     std::fs::set_permissions(dir.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
-    // Limit the user to one process, so that spawning a thread fails. The limit does not apply to root.
+    // The limit allows the main thread and one worker, so Tokio panics when it needs a third thread to resolve the host name.
+    // It does not apply to root.
     let user = (1_000_000 + std::process::id()).to_string();
     let output = Command::new("setpriv")
-        .args(["--reuid", &user, "--regid", &user, "--clear-groups", "prlimit", "--nproc=1"])
+        .args(["--reuid", &user, "--regid", &user, "--clear-groups", "prlimit", "--nproc=2"])
         .arg(&program)
-        .arg("members")
+        .args(["members", "--http-addr", "localhost:1"])
+        .env("TOKIO_WORKER_THREADS", "1")
         .env_remove("RUST_BACKTRACE")
         .output()
         .expect("setpriv and prlimit are installed (util-linux)");
