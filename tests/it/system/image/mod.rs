@@ -77,10 +77,14 @@ pub(crate) fn dig(server: &str, arguments: &[&str]) -> Vec<String> {
     lines
 }
 
-/// The rows of `consul members` in the container: name, address, status, kind.
+/// The rows of `consul members` in the container: name, address, status, kind. There are none if the command fails.
 pub(crate) fn members(container: &str) -> Vec<[String; 4]> {
     let output =
         Command::new("docker").args(["exec", "-t", container, "consul", "members"]).output().unwrap();
+    // A terminal merges stderr into stdout, so the lines of an error would look like rows.
+    if !output.status.success() {
+        return Vec::new();
+    }
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let rows =
         text.lines().skip(1).map(|line| line.split_whitespace().map(str::to_owned).collect::<Vec<_>>());
