@@ -45,6 +45,11 @@ impl ClusterHistory {
         true
     }
 
+    /// The term of the committed entry at this index.
+    pub(super) fn term_at(&self, index: u64) -> Option<u64> {
+        self.entries.get(&index).map(|(term, _)| *term)
+    }
+
     /// Adds a new entry. `past` holds the voters of predecessor clusters, and `leavers` the servers that were
     /// asked to leave.
     pub(super) fn commit(&mut self, applied: Applied, past: &BTreeSet<u64>, leavers: &BTreeSet<u64>) {

@@ -193,7 +193,8 @@ impl Oracle {
         (0..self.histories.len()).filter(later).filter(begun).map(|history| &self.histories[history])
     }
 
-    /// Checks that each term has one leader, and that each replica equals the committed data at its index.
+    /// Checks that each term has one leader, that no server has forgotten a term, and that each replica equals the
+    /// committed data at its index.
     pub(super) fn compare(&mut self, machines: &[Machine]) {
         for machine in machines {
             let Some(process) = &machine.process else { continue };
@@ -203,6 +204,16 @@ impl Oracle {
                 if view.leads {
                     let leader = *self.histories[history].leaders.entry(view.term).or_insert(view.id);
                     assert_eq!(leader, view.id, "two leaders in term {}: {}", view.term, machine.name);
+                }
+                // A server that forgets its term can vote twice in it. That seldom yields two leaders, because of
+                // pre-votes, so the check above would rarely notice.
+                if let Some(written) = self.histories[history].term_at(view.applied) {
+                    assert!(
+                        view.term >= written,
+                        "{} has forgotten its term: it is in {}, but has applied an entry of {written}",
+                        machine.name,
+                        view.term
+                    );
                 }
             }
             let catalog = process.replica.snapshot();

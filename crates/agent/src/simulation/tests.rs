@@ -348,11 +348,7 @@ fn detects_injected_cluster_faults() {
         ["does not start on a healthy disk", "an acknowledged write is lost", "applied a different entry"];
     // Each number is the seed that most recently detected the fault.
     let faults: [(Mutant, u64, &[&str]); 11] = [
-        (
-            Mutant::VoteNotPersisted,
-            154,
-            &["two leaders in term", "must GE last_leader_log_ids", "applied a different entry"],
-        ),
+        (Mutant::VoteNotPersisted, 1, &["has forgotten its term"]),
         (Mutant::AcknowledgedEntryDropped, 1, &lost),
         (Mutant::SyncSkipped, 1, &lost),
         (Mutant::UncommittedShown, 1, &["differs from the committed state"]),
