@@ -3,18 +3,13 @@
 //! This crate contains the command line, which parses flags, calls one of the crates under `crates/`, and prints the
 //! result. Other Rust programs can use [`client`] to reach an agent.
 
-pub mod cli;
-#[doc(hidden)]
-mod compat;
+mod cli;
 #[cfg(any(test, feature = "fuzz"))]
 #[doc(hidden)]
 pub mod fuzz;
 
 #[doc(inline)]
 pub use corediscover_client as client;
-
-#[doc(hidden)]
-pub use self::compat::*;
 
 /// Runs the program with the arguments of this process.
 pub fn main() -> std::process::ExitCode {

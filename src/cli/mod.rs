@@ -285,7 +285,7 @@ enum Command {
 }
 
 /// Runs the command line `args`, whose first element is the binary's name.
-pub fn main(args: Vec<OsString>) -> ExitCode {
+pub(crate) fn main(args: Vec<OsString>) -> ExitCode {
     std::panic::set_hook(Box::new(crash::report));
     let args = entrypoint::in_image(args);
     let is_consul = arguments::is_consul(&args);
