@@ -5,9 +5,7 @@ use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::requirements::Requirements;
 use corediscover_host::console::{Console, EXIT_SUCCESS, Usage};
 use corediscover_scheduler::fleetctl::scheduled::{machine_rows, unit_file_rows, unit_rows};
-use corediscover_scheduler::fleetctl::tables::{
-    self, DescribedFileRow, MachineRow, NamedUnitRow, NoColumn, UnitFileRow, UnitRow, View,
-};
+use corediscover_scheduler::fleetctl::tables::{self, MachineRow, NoColumn, UnitFileRow, UnitRow, View};
 use corediscover_scheduler::operations::report::note_alarms;
 
 use super::backend::{Backend, Mode};
@@ -116,12 +114,12 @@ pub fn units(
     if is_interactive {
         options.fields = ["unit", "machine", "active", "sub", "hostname"].map(str::to_owned).into();
     }
-    options.print(&rows, tables::named_units, output)?;
+    options.print(&rows, tables::units, output)?;
     Ok(code)
 }
 
 /// Lists both the units submitted with `fleet` and corediscover's own units.
-fn units_over_ssh(fleet: &Fleet, is_interactive: bool) -> Vec<NamedUnitRow> {
+fn units_over_ssh(fleet: &Fleet, is_interactive: bool) -> Vec<UnitRow> {
     let units = if is_interactive {
         let submitted = sorted(fleet, |machine| machine.survey.units.iter());
         [submitted, sorted(fleet, |machine| machine.survey.own.iter())].concat()
@@ -131,15 +129,13 @@ fn units_over_ssh(fleet: &Fleet, is_interactive: bool) -> Vec<NamedUnitRow> {
     units
         .into_iter()
         .filter(|(unit, _)| unit.desired > Desired::Inactive)
-        .map(|(unit, machine)| NamedUnitRow {
-            state: UnitRow {
-                unit: unit.name.clone(),
-                machine: machine.place(),
-                load: unit.load.clone(),
-                active: unit.active.clone(),
-                sub: unit.sub.clone(),
-                hash: unit.hash(),
-            },
+        .map(|(unit, machine)| UnitRow {
+            unit: unit.name.clone(),
+            machine: machine.place(),
+            load: unit.load.clone(),
+            active: unit.active.clone(),
+            sub: unit.sub.clone(),
+            hash: unit.hash(),
             hostname: machine.survey.hostname.clone(),
         })
         .collect()
@@ -151,19 +147,17 @@ pub fn unit_files(
     output: &mut dyn Console,
 ) -> anyhow::Result<u8> {
     let mut backend = Backend::open(machines, output)?;
-    let (files, code) = collect(&mut backend, unit_file_rows, unit_files_over_ssh, output)?;
-    let mut rows: Vec<_> =
-        files.into_iter().map(|file| DescribedFileRow { file, description: String::new() }).collect();
+    let (mut rows, code) = collect(&mut backend, unit_file_rows, unit_files_over_ssh, output)?;
     if options.fields.iter().any(|field| field == "desc") {
         describe(&mut backend, &mut rows)?;
     }
-    options.print(&rows, tables::described_unit_files, output)?;
+    options.print(&rows, tables::unit_files, output)?;
     Ok(code)
 }
 
 /// Fills in the descriptions, which takes further requests to the scheduler.
-fn describe(backend: &mut Backend, rows: &mut [DescribedFileRow]) -> anyhow::Result<()> {
-    let names: Vec<String> = rows.iter().map(|row| row.file.unit.clone()).collect();
+fn describe(backend: &mut Backend, rows: &mut [UnitFileRow]) -> anyhow::Result<()> {
+    let names: Vec<String> = rows.iter().map(|row| row.unit.clone()).collect();
     let texts: Vec<Option<String>> = match backend.mode() {
         Mode::Scheduler(cluster) => {
             let mut files = cluster.files(&names)?;
@@ -195,6 +189,7 @@ fn unit_files_over_ssh(fleet: &Fleet) -> Vec<UnitFileRow> {
             state: (!global).then(|| unit.state().to_owned()),
             target: (!global && unit.desired > Desired::Inactive).then(|| machine.place()),
             global,
+            description: String::new(),
         });
     }
     rows

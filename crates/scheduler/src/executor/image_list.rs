@@ -44,11 +44,7 @@ impl ImageList {
     }
 
     async fn request(&self) -> anyhow::Result<WantedImages> {
-        match self.client.get(IMAGES_PATH, &[]).await?.accepted() {
-            // An agent of an earlier release does not have the route.
-            Err(error) if matches!(error.code(), Some(404 | 405 | 501)) => Ok(WantedImages::new()),
-            response => Ok(response?.json(IMAGES_PATH)?),
-        }
+        Ok(self.client.get(IMAGES_PATH, &[]).await?.accepted()?.json(IMAGES_PATH)?)
     }
 }
 

@@ -5,7 +5,7 @@ use corediscover_catalog::schedule::overview::{Overview, UnitView};
 use corediscover_catalog::schedule::requirements::HOSTNAME_KEY;
 use corediscover_catalog::schedule::rows::{Phase, Presence};
 
-use super::tables::{MachineRow, NamedUnitRow, Place, UnitFileRow, UnitRow};
+use super::tables::{MachineRow, Place, UnitFileRow, UnitRow};
 
 pub fn place(overview: &Overview, node: &str) -> Place {
     let machine = overview.machines.get(node);
@@ -29,7 +29,7 @@ pub fn machine_rows(overview: &Overview) -> Vec<MachineRow> {
     .collect()
 }
 
-pub fn unit_rows(overview: &Overview) -> Vec<NamedUnitRow> {
+pub fn unit_rows(overview: &Overview) -> Vec<UnitRow> {
     let mut rows = Vec::new();
     for (name, unit) in &overview.units {
         for (node, copy) in &unit.copies {
@@ -41,18 +41,18 @@ pub fn unit_rows(overview: &Overview) -> Vec<NamedUnitRow> {
                 Health::Refused => (state.active, "refused".to_owned()),
                 _ => (state.active, state.sub),
             };
-            let state = UnitRow {
+            rows.push(UnitRow {
                 unit: name.clone(),
                 machine: place(overview, node),
                 load: state.load,
                 active,
                 sub,
                 hash: state.hash,
-            };
-            rows.push(NamedUnitRow { state, hostname: node.clone() });
+                hostname: node.clone(),
+            });
         }
     }
-    rows.sort_by_cached_key(|row| (row.state.unit.clone(), row.state.machine.id.clone()));
+    rows.sort_by_cached_key(|row| (row.unit.clone(), row.machine.id.clone()));
     rows
 }
 
@@ -67,6 +67,7 @@ pub fn unit_file_rows(overview: &Overview) -> Vec<UnitFileRow> {
                 .then(|| copy.map_or(Phase::Inactive, |(_, copy)| copy.state.phase).word().to_owned()),
             target: copy.map(|(node, _)| place(overview, node)),
             global: unit.global,
+            description: String::new(),
         }
     };
     overview.units.iter().map(row).collect()

@@ -42,13 +42,7 @@ pub struct UnitRow {
     pub sub: String,
     /// SHA-1 of the unit's options.
     pub hash: String,
-}
-
-/// A row of `list-units` with the host name of its machine.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct NamedUnitRow {
-    #[serde(flatten)]
-    pub state: UnitRow,
+    /// The host name of its machine.
     pub hostname: String,
 }
 
@@ -66,13 +60,7 @@ pub struct UnitFileRow {
     pub target: Option<Place>,
     /// Whether it runs on all machines.
     pub global: bool,
-}
-
-/// A row of `list-unit-files` with the unit's `Description=`, which only the table shows.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct DescribedFileRow {
-    #[serde(flatten)]
-    pub file: UnitFileRow,
+    /// The unit's `Description=`, which only the table shows.
     #[serde(skip)]
     pub description: String,
 }
@@ -122,22 +110,13 @@ pub fn machines(rows: &[MachineRow], view: &View) -> Result<String, NoColumn> {
 /// # Errors
 /// When a requested column does not exist.
 pub fn units(rows: &[UnitRow], view: &View) -> Result<String, NoColumn> {
-    let unnamed = |row: &UnitRow| NamedUnitRow { state: row.clone(), hostname: String::new() };
-    named_units(&rows.iter().map(unnamed).collect::<Vec<_>>(), view)
-}
-
-/// The table of `list-units`, with values in the optional column `hostname`.
-///
-/// # Errors
-/// When a requested column does not exist.
-pub fn named_units(rows: &[NamedUnitRow], view: &View) -> Result<String, NoColumn> {
-    let columns: [Column<NamedUnitRow>; 7] = [
-        ("unit", |row, _| row.state.unit.clone()),
-        ("machine", |row, view| place(&row.state.machine, view)),
-        ("active", |row, _| text(&row.state.active)),
-        ("sub", |row, _| text(&row.state.sub)),
-        ("load", |row, _| text(&row.state.load)),
-        ("hash", |row, view| short_hash(&row.state.hash, view)),
+    let columns: [Column<UnitRow>; 7] = [
+        ("unit", |row, _| row.unit.clone()),
+        ("machine", |row, view| place(&row.machine, view)),
+        ("active", |row, _| text(&row.active)),
+        ("sub", |row, _| text(&row.sub)),
+        ("load", |row, _| text(&row.load)),
+        ("hash", |row, view| short_hash(&row.hash, view)),
         ("hostname", |row, _| text(&row.hostname)),
     ];
     table(rows, &columns, 4, view)
@@ -148,24 +127,15 @@ pub fn named_units(rows: &[NamedUnitRow], view: &View) -> Result<String, NoColum
 /// # Errors
 /// When a requested column does not exist.
 pub fn unit_files(rows: &[UnitFileRow], view: &View) -> Result<String, NoColumn> {
-    let plain = |row: &UnitFileRow| DescribedFileRow { file: row.clone(), description: String::new() };
-    described_unit_files(&rows.iter().map(plain).collect::<Vec<_>>(), view)
-}
-
-/// The table of `list-unit-files`, with values in the optional column `desc`.
-///
-/// # Errors
-/// When a requested column does not exist.
-pub fn described_unit_files(rows: &[DescribedFileRow], view: &View) -> Result<String, NoColumn> {
-    let columns: [Column<DescribedFileRow>; 8] = [
-        ("unit", |row, _| row.file.unit.clone()),
-        ("hash", |row, view| short_hash(&row.file.hash, view)),
-        ("dstate", |row, _| row.file.dstate.clone()),
-        ("state", |row, _| text(row.file.state.as_deref().unwrap_or_default())),
-        ("target", |row, view| target_cell(&row.file, view)),
-        ("global", |row, _| row.file.global.to_string()),
+    let columns: [Column<UnitFileRow>; 8] = [
+        ("unit", |row, _| row.unit.clone()),
+        ("hash", |row, view| short_hash(&row.hash, view)),
+        ("dstate", |row, _| row.dstate.clone()),
+        ("state", |row, _| text(row.state.as_deref().unwrap_or_default())),
+        ("target", |row, view| target_cell(row, view)),
+        ("global", |row, _| row.global.to_string()),
         ("desc", |row, _| text(&row.description.replace(char::is_control, " "))),
-        ("tmachine", |row, view| target_cell(&row.file, view)),
+        ("tmachine", |row, view| target_cell(row, view)),
     ];
     table(rows, &columns, 5, view)
 }
@@ -257,6 +227,7 @@ mod tests {
             active: active.to_owned(),
             sub: sub.to_owned(),
             hash: "0123456789".to_owned(),
+            hostname: "a".to_owned(),
         }
     }
 
@@ -308,6 +279,7 @@ mod tests {
             state: state.map(str::to_owned),
             target,
             global,
+            description: String::new(),
         };
         let rows = [
             row("a.service", Some("launched"), Some(at("85c0c595", "172.17.8.102")), false),

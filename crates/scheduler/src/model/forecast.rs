@@ -50,19 +50,8 @@ pub fn unmovable(
         .collect()
 }
 
-/// Describes the units that would leave local data behind if `replacements` were applied one after another. That
-/// includes the units that follow a replaced unit or make room for it.
-pub fn stranded_data(
-    overview: &Overview,
-    files: &BTreeMap<String, SignedUnit>,
-    replacements: &[&SignedUnit],
-) -> Vec<String> {
-    Forecast::of_deployment(overview, files, replacements, Phase::Inactive).stranded.into_values().collect()
-}
-
 /// The harm that a change would do to the units that have a machine now. Both maps are keyed by unit name.
 #[derive(Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Forecast {
     /// The units without a pin that would leave local data behind, each with a sentence that locates the data.
     pub stranded: BTreeMap<String, String>,
@@ -186,7 +175,7 @@ pub(super) fn step(table: &mut Schedule, overview: &Overview) -> bool {
     has_changed
 }
 
-/// Rebuilds the parts of the table that the planner reads. The API of every release provides them.
+/// Rebuilds the parts of the table that the planner reads.
 fn drained_table(overview: &Overview, files: &BTreeMap<String, SignedUnit>, nodes: &[String]) -> Schedule {
     let mut table = Schedule { extended: overview.extended, ..Schedule::default() };
     table.pushed.extend(overview.pushed.clone());

@@ -35,7 +35,6 @@ pub fn without_their_data<'a>(current: &Schedule, saved: &'a Schedule) -> Vec<(&
 
 /// The units of a snapshot that the cluster does not have with the same text.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct UnitRestore {
     /// Each unit comes after those that it names in `MachineOf=`.
     pub submissions: Vec<Submission>,

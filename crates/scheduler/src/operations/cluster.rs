@@ -19,7 +19,7 @@ use super::transport::{IndexedState, Request, Transport};
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
 /// Combines the changes of a busy table into fewer overviews.
 const INTERVAL_MIN: Duration = Duration::from_millis(50);
-/// The time for all executors to send a heartbeat. Those of earlier releases never report an inventory.
+/// The time for all executors to send a heartbeat.
 const INVENTORY_WAIT: Duration = Duration::from_secs(5);
 /// The length of a machine-id in `list-machines`. A shorter prefix could be a mistyped host name such as `db`.
 const ID_PREFIX_MIN: usize = 8;
@@ -55,7 +55,7 @@ impl<'a> Cluster<'a> {
         let request =
             Request::StateAfter { index: self.index.get(), wait: wait.saturating_sub(INTERVAL_MIN) };
         let Ok(IndexedState { index, state }) = self.send(&request) else {
-            // The transport may have turned to a machine with an earlier release.
+            // A plain read may still succeed, and the delay keeps the caller from retrying at once.
             self.transport.sleep(wait);
             return self.overview();
         };
@@ -75,7 +75,7 @@ impl<'a> Cluster<'a> {
                     "cannot switch the cluster to protocol {EXTENDED_PROTOCOL}, which this command needs: {}",
                     causes(&error)
                 ),
-                "if machines run an earlier release, upgrade them with `corediscover fleet up --binary FILE`",
+                "`corediscover status` shows the state of the servers",
             )
         })?;
         self.poll(INVENTORY_WAIT, |overview| {

@@ -15,7 +15,7 @@ use super::cluster::Cluster;
 use crate::model::forecast::Forecast;
 use crate::model::volumes::unprotected;
 
-/// How long to wait for the machines' first markers. Executors of release 0.3 never report any.
+/// How long to wait for the machines' first markers. A machine that cannot write to its disk never reports any.
 const MARKERS_WAIT: Duration = Duration::from_secs(10);
 const RULE_ADVICE: &str = "Add Pinned=true to [X-Fleet], or Pinned=false if the data is shared or not needed";
 const MOVE_ADVICE: &str =
@@ -116,7 +116,7 @@ pub fn before_submission(
         cluster.change(vec![Change::EnablePins]).map_err(|error| {
             fault(
                 format!("nothing was changed: cannot turn on Pinned=true: {}", causes(&error)),
-                "the servers and this agent must be newer than release 0.3; `corediscover fleet up` upgrades them",
+                "`corediscover status` shows the state of the servers",
             )
         })?;
         cluster.poll(MARKERS_WAIT, |overview| {
@@ -248,7 +248,7 @@ fn unpinned_data(
         let (node, rules, volumes) = (home(name)?, rules(unit), unprotected(name, &unit.text).join(", "));
         if rules.pinned {
             return Some(format!(
-                "{name} on {node} has Pinned=true, but the agent reports no pin (upgrade all machines, and start the unit again)"
+                "{name} on {node} has Pinned=true, but the agent reports no pin (start the unit again)"
             ));
         }
         let stays = !force && rules.machine_of.iter().any(|peer| overview.pins.contains_key(peer));

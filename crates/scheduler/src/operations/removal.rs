@@ -71,7 +71,7 @@ pub fn before_removal(
 /// Fails if the machine takes part in a move. Its own files do not show that, because the units are on neither machine.
 pub fn check_not_moving(client: &Client, node: &str) -> anyhow::Result<()> {
     let agent = AgentTransport { client: client.clone(), explain: |reply, _| Ok(reply?) };
-    // An agent of an earlier release, or a token that cannot read the table, must not prevent an uninstallation.
+    // An agent that does not respond, or a token that cannot read the table, must not prevent an uninstallation.
     let Ok(overview) = Cluster::new(&agent).send::<Overview>(&Request::State) else { return Ok(()) };
     check_no_transfer(&overview, &[node.to_owned()])
 }

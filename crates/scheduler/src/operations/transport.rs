@@ -19,7 +19,7 @@ pub enum Request {
     Previous(Vec<String>),
     Salts(Vec<String>),
     Security,
-    /// A blocking query, whose response is an `IndexedState`. Release 0.4 does not have it.
+    /// A blocking query, whose response is an `IndexedState`.
     StateAfter {
         index: u64,
         wait: Duration,

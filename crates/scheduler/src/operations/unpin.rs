@@ -53,15 +53,12 @@ pub(super) fn check(
     let names = [name.to_owned()];
     let to = options.to.as_ref().map(|host| find_node(cluster, overview, host)).transpose()?;
     let pin = overview.pins.get(name).ok_or_else(|| {
-        fault(
-            format!("{name} is not pinned, or the agent is too old to report pins"),
-            "`corediscover explain UNIT` shows a unit's pin",
-        )
+        fault(format!("{name} is not pinned"), "`corediscover explain UNIT` shows a unit's pin")
     })?;
     if let Some(node) = to.as_ref().filter(|node| !overview.pinnable.contains(*node)) {
         return Err(fault(
             format!("{node} reports no disk marker, so it cannot run pinned units"),
-            "upgrade it with `corediscover fleet up`",
+            "read `journalctl -u corediscover-scheduler` on that machine",
         ));
     }
     let may_move = match &to {

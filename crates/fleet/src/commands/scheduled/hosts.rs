@@ -192,7 +192,7 @@ impl Hosts for SshHosts<'_> {
         self.copy(plan, id)?.activate()
     }
 
-    fn guard(&self, node: &str, request: &guard::Request) -> anyhow::Result<Option<Vec<CopyReport>>> {
+    fn guard(&self, node: &str, request: &guard::Request) -> anyhow::Result<Vec<CopyReport>> {
         self.machine(node)?.guard(request)
     }
 

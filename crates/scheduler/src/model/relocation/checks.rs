@@ -102,7 +102,7 @@ impl Layout {
         if !self.overview.pinnable.contains(node) {
             return refuse(
                 format!("{node} reports no disk marker"),
-                "upgrade it with `corediscover fleet up`",
+                "read `journalctl -u corediscover-scheduler` on that machine",
             );
         }
         Ok(())

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use corediscover_catalog::schedule::rows::{Drain, Phase, SignedUnit};
 
 use super::Cluster;
-use crate::model::forecast::{Forecast, stranded_data, unmovable};
+use crate::model::forecast::{Forecast, unmovable};
 
 fn files_of(cluster: &Cluster) -> BTreeMap<String, SignedUnit> {
     cluster.table().units.iter().map(|(name, unit)| (name.clone(), SignedUnit::clone(&unit.signed))).collect()
@@ -66,7 +66,9 @@ fn new_rules_that_separate_units_from_their_data_are_reported() {
     let files = files_of(&cluster);
     let stranded = |rules: &str| {
         let next = super::unit("db", &format!("{rules}\n{DATA}"), u64::MAX);
-        stranded_data(&cluster.table().overview(), &files, &[&*next])
+        let forecast =
+            Forecast::of_deployment(&cluster.table().overview(), &files, &[&*next], Phase::Inactive);
+        Vec::from_iter(forecast.stranded.into_values())
     };
     let (db, log) =
         ("db.service keeps data on b (/var/lib/db)", "log.service keeps data on b (/var/lib/log)");

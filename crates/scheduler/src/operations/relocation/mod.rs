@@ -51,8 +51,8 @@ pub trait Hosts {
     /// Puts the staged data in place as its next generation. Returns the paths at which the target's earlier data was set
     /// aside.
     fn activate(&self, plan: &MovePlan, id: &str) -> anyhow::Result<Vec<String>>;
-    /// Sends a request to the guard of a connected machine. Returns `None` if its release has no guard.
-    fn guard(&self, node: &str, request: &guard::Request) -> anyhow::Result<Option<Vec<CopyReport>>>;
+    /// Sends a request to the guard of a connected machine.
+    fn guard(&self, node: &str, request: &guard::Request) -> anyhow::Result<Vec<CopyReport>>;
     /// Removes the staged data of all attempts.
     fn discard(&self, plan: &MovePlan) -> anyhow::Result<()>;
     /// The shell commands that delete the old copy.
@@ -128,7 +128,7 @@ impl Mover<'_> {
         let stores: BTreeSet<Store> = owned.chain(plan.stores.iter().cloned()).collect();
         let (from, request) =
             (&plan.transfer.from, guard::Request::Inspect { stores: Vec::from_iter(stores) });
-        let reports = self.hosts.guard(from, &request)?.unwrap_or_default();
+        let reports = self.hosts.guard(from, &request)?;
         let Some(reason) = reports.into_iter().find_map(|report| report.obstacle) else { return Ok(()) };
         let advice = outdated_copy_advice(&plan.name, &reason).unwrap_or_else(|| {
             format!(

@@ -100,7 +100,7 @@ impl Mover<'_> {
         let request = guard::Request::Accept { stores: stores.to_vec() };
         let connected = self.hosts.connect(overview, node, self.output);
         let reports = match connected.and_then(|()| self.hosts.guard(node, &request)) {
-            Ok(reports) => reports.unwrap_or_default(),
+            Ok(reports) => reports,
             Err(error) => {
                 return self
                     .output

@@ -263,8 +263,8 @@ impl Hosts for &World {
     fn discard(&self, _: &MovePlan) -> Result<()> {
         self.step(|| Ok(self.is_staged.take())).map(drop)
     }
-    fn guard(&self, _: &str, _: &guard::Request) -> Result<Option<Vec<CopyReport>>> {
-        Ok(None)
+    fn guard(&self, _: &str, _: &guard::Request) -> Result<Vec<CopyReport>> {
+        Ok(Vec::new())
     }
     fn removal_commands(&self, _: &MovePlan) -> Vec<String> {
         Vec::new()
