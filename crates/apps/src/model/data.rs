@@ -11,7 +11,7 @@ use super::container::VolumeSettings;
 use super::image::repository;
 use super::snapshot::Snapshot;
 use super::target::{Service, Target};
-use super::unit::{Description, anchor_name};
+use super::unit::{anchor_name, is_from_release_0_4};
 
 /// A sent file that a running container has changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -129,21 +129,11 @@ impl Replacement {
 
 /// The services whose containers of release 0.4 the target replaces with lasting ones.
 pub fn upgraded_services<'a>(target: &'a Target, snapshot: &'a Snapshot) -> BTreeSet<&'a str> {
-    let becomes_lasting =
-        |name: &UnitName<'_>| target.services.get(name.service).is_some_and(|new| new.description.is_lasting);
-    let replicas = snapshot.replicas(&target.application);
-    replicas
-        .filter(|(name, old)| !old.is_lasting && becomes_lasting(name))
-        .map(|(name, _)| name.service)
-        .collect()
-}
-
-/// The services whose lasting replicas are replaced because their units do not declare their names yet.
-pub fn services_that_gain_draining<'a>(target: &'a Target, snapshot: &'a Snapshot) -> BTreeSet<&'a str> {
-    let has_names = |name: &UnitName<'_>| {
-        target.services.get(name.service).is_some_and(|new| !new.description.names.is_empty())
+    let is_replaced = |name: &UnitName<'_>| {
+        let unit = name.unit();
+        is_from_release_0_4(&unit, &snapshot.files[&unit].text)
+            && target.services.get(name.service).is_some_and(|new| !is_from_release_0_4(&unit, &new.text))
     };
-    let is_earlier = |old: &Description| old.is_lasting && old.names.is_empty() && !old.networks.is_empty();
-    let replicas = snapshot.replicas(&target.application);
-    replicas.filter(|(name, old)| is_earlier(old) && has_names(name)).map(|(name, _)| name.service).collect()
+    let replicas = snapshot.replicas(&target.application).map(|(name, _)| name);
+    replicas.filter(is_replaced).map(|name| name.service).collect()
 }

@@ -1,6 +1,6 @@
 //! The calls of `app call` on one machine. This JSON is exchanged between releases.
 //!
-//! Standard input has one line with a [`Call`], and then its payload. Release 0.4 lacks the command.
+//! Standard input has one line with a [`Call`], and then its payload.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -19,7 +19,6 @@ use crate::model::record::{Record, Revision};
 use crate::model::rollout::Rollout;
 use crate::model::snapshot::Snapshot;
 use crate::model::target::Target;
-use crate::model::translate::UPGRADE;
 use crate::model::{enumerate, machine_request};
 
 /// The result of searching the machines for a project's Compose containers.
@@ -65,9 +64,7 @@ pub(super) fn find(
         }
         return Err(fault(
             format!("no machine that can be reached has containers of the Compose project {application}"),
-            format!(
-                "`docker compose ls --all` on the server shows the name to pass with -p. If the server has an older corediscover, {UPGRADE}"
-            ),
+            "`docker compose ls --all` on the server shows the name to pass with -p",
         ));
     };
     let (node, running) = (&adoption.node, enumerate(adoption.running().map(|container| &container.name)));
@@ -106,7 +103,7 @@ fn search(remote: &Remote<'_>, application: &str, snapshot: &Snapshot) -> anyhow
     let mut found = Vec::new();
     let call = Call::FindProject { project: application.to_owned() };
     for (node, reply) in remote.on_nodes(&snapshot.overview, |_, host| host.call(&call, &[])) {
-        let reply = reply?.unwrap_or_default();
+        let reply = reply?;
         if !reply.containers.is_empty() {
             found.push(Adoption {
                 node,

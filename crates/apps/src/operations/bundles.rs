@@ -36,7 +36,7 @@ pub(super) fn send(
     let by_id: BTreeMap<&String, &Bundle> = bundles.values().flatten().map(|one| (&one.id, one)).collect();
     let link = Call::LinkBundles { application: application.clone(), versions };
     for (node, reply) in remote.on_nodes(&snapshot.overview, |_, host| host.call(&link, &[])) {
-        let (host, missing) = (nodes[&node], reply?.unwrap_or_default().missing_bundles);
+        let (host, missing) = (nodes[&node], reply?.missing_bundles);
         for Bundle { id, archive } in missing.iter().filter_map(|id| by_id.get(id)) {
             reporter.line(&format!("sending {} of files to {node}", size::format(archive.0.len() as u64)));
             let store = Call::StoreBundle { application: application.clone(), id: id.clone() };

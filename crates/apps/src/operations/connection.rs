@@ -117,14 +117,14 @@ pub(super) trait Host {
     /// The end of a unit's log from the last `seconds`, in journalctl's format `short`.
     fn journal(&self, unit: &str, seconds: i64) -> anyhow::Result<String>;
 
-    /// Sends a request to the guard of the machine's data. Returns `None` if its release has no guard.
-    fn guard(&self, request: &guard::Request) -> anyhow::Result<Option<Vec<CopyReport>>>;
+    /// Sends a request to the guard of the machine's data.
+    fn guard(&self, request: &guard::Request) -> anyhow::Result<Vec<CopyReport>>;
 
-    /// Sends a request about the machine's containers. A machine with release 0.4 ignores it.
+    /// Sends a request about the machine's containers.
     fn containers(&self, request: &machine_request::Request) -> anyhow::Result<Reports>;
 
-    /// Returns `None` if the machine's release has no calls.
-    fn call(&self, call: &Call, payload: &[u8]) -> anyhow::Result<Option<Reply>>;
+    /// Runs `app call` on the machine.
+    fn call(&self, call: &Call, payload: &[u8]) -> anyhow::Result<Reply>;
 
     /// The settings of those of these volumes that exist.
     fn volume_settings(&self, names: &[&str]) -> anyhow::Result<BTreeMap<String, VolumeSettings>>;

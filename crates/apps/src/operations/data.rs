@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::Context as _;
 use corediscover_catalog::schedule::application::outdated_copy_advice;
 use corediscover_catalog::schedule::rows::Presence;
-use corediscover_host::hint::fault;
 use corediscover_scheduler::model::guard::{CopyReport, CopyState, Request};
 use corediscover_scheduler::model::unit_data::Store;
 
@@ -20,7 +19,6 @@ use crate::model::pinning::{Findings, Group};
 use crate::model::plan::{PinnedGroup, Plan};
 use crate::model::snapshot::Snapshot;
 use crate::model::target::Target;
-use crate::model::translate::UPGRADE;
 use crate::model::unit::anchor_name;
 use crate::model::{Problem, machine_request};
 
@@ -123,8 +121,7 @@ impl DataCheck<'_> {
     fn apply_records(&self, group: &Group, stores: &[Store], findings: &mut Findings) -> anyhow::Result<()> {
         let request = Request::Inspect { stores: stores.to_vec() };
         for (node, reports) in self.remote.on_nodes(&self.snapshot.overview, |_, host| host.guard(&request)) {
-            let reports = reports?.unwrap_or_default();
-            for (store, report) in stores.iter().zip(reports) {
+            for (store, report) in stores.iter().zip(reports?) {
                 // A machine that was down during a move has no record of it, but the anchor's last pin shows it.
                 let has_moved =
                     self.snapshot.overview.pins.get(&self.anchor(store)).is_some_and(|pin| pin.node != node);
@@ -166,12 +163,7 @@ impl DataCheck<'_> {
                 Err(_) if !needs_machine => continue,
                 other => other?,
             };
-            let Some(reports) = host.guard(&Request::Inspect { stores: stores.clone() })? else {
-                if has_upload {
-                    return Err(fault(format!("{node} runs a release that cannot receive data"), UPGRADE));
-                }
-                continue;
-            };
+            let reports = host.guard(&Request::Inspect { stores: stores.clone() })?;
             for (store, report) in stores.into_iter().zip(reports) {
                 claims.extend(self.judge(node, group, store, &report, warnings).map_err(refusal)?);
             }

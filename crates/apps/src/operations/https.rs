@@ -39,7 +39,7 @@ pub(super) fn secure(
 }
 
 pub(super) fn schemes(remote: &Remote<'_>) -> Schemes {
-    // An agent of an earlier release lacks this route, and has no ACME certificates either.
+    // The schemes only affect the printed URLs, so an error must not make the command fail.
     Schemes::new(remote.get(acme::PATH, &[]).unwrap_or_default())
 }
 

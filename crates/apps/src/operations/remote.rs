@@ -4,7 +4,8 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context as _;
-use corediscover_catalog::schedule::inventory::APPLICATIONS;
+use corediscover_base::protocol::Outdated;
+use corediscover_catalog::schedule::inventory::LASTING_CONTAINERS;
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::signer::Signer;
 use corediscover_host::hint::fault;
@@ -23,7 +24,6 @@ use crate::model::machine_call::Call;
 use crate::model::pinning::Findings;
 use crate::model::resources::{Locations, Resource};
 use crate::model::snapshot::Snapshot;
-use crate::model::translate::UPGRADE;
 use crate::model::unit::application_of;
 use crate::relay::{Request, Response};
 
@@ -85,12 +85,6 @@ impl<'a> Remote<'a> {
                 Ok(text) => {
                     self.last.set(at);
                     return serde_json::from_str(&text).context("cannot parse the agent's response");
-                }
-                Err(error) if format!("{error:#}").contains("subcommand") => {
-                    failure = failure.or(Some(fault(
-                        format!("{} runs a release without applications", machine.name()),
-                        UPGRADE,
-                    )));
                 }
                 Err(error) => failure = Some(error),
             }
@@ -155,7 +149,7 @@ impl<'a> Remote<'a> {
         if !resources.is_empty() {
             let call = Call::FindResources { resources };
             for (node, reply) in self.on_nodes(overview, |_, host| host.call(&call, &[])) {
-                locations.0.extend(reply?.map(|reply| (node, reply.resources)));
+                locations.0.insert(node, reply?.resources);
             }
         }
         Ok(locations)
@@ -170,22 +164,15 @@ impl<'a> Remote<'a> {
     }
 }
 
-/// The working machines that lack an ability.
-pub(super) fn machines_without<'a>(overview: &'a Overview, ability: &str) -> Vec<&'a str> {
-    let is_able =
-        |node: &str| overview.inventories.get(node).is_some_and(|one| one.abilities.contains(ability));
-    overview
-        .machines
-        .keys()
-        .map(String::as_str)
-        .filter(|node| is_online(overview, node) && !is_able(node))
-        .collect()
-}
-
-/// Fails if a machine could be given a unit that it cannot run.
-pub(super) fn check_abilities(overview: &Overview) -> anyhow::Result<()> {
-    match machines_without(overview, APPLICATIONS).first() {
-        Some(node) => Err(fault(format!("{node} runs a release without applications"), UPGRADE)),
+/// Refuses a working machine with a release before 0.5. A machine that has not reported its abilities yet gets no replicas.
+pub(super) fn check_releases(overview: &Overview) -> anyhow::Result<()> {
+    let outdated = overview.inventories.iter().find(|(node, inventory)| {
+        is_online(overview, node)
+            && !inventory.abilities.is_empty()
+            && !inventory.abilities.contains(LASTING_CONTAINERS)
+    });
+    match outdated {
+        Some((node, _)) => Err(Outdated { name: node.clone() }.into()),
         None => Ok(()),
     }
 }

@@ -170,9 +170,9 @@ fn warn_about_outdated_copies(
                 reporter
                     .console
                     .note(&format!("warning: cannot search {node} for outdated copies of the data: {cause}"));
-                None
+                Vec::new()
             });
-        for ((store, home), report) in stores.iter().zip(homes).zip(reports.unwrap_or_default()) {
+        for ((store, home), report) in stores.iter().zip(homes).zip(reports) {
             if report.state == guard::CopyState::Outdated && report.has_content == Some(true) {
                 reporter.console.note(&format!(
                     "warning: the current data of {store} is on {home}, so `docker compose up` on {node} would start on \

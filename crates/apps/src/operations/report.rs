@@ -106,7 +106,7 @@ impl Checked {
             units.retain(|unit| services.get(unit).is_some_and(|service| !contents.contains_key(*service)));
             // The plan works without these details.
             if !units.is_empty()
-                && let Ok(Some(reply)) = host.call(&Call::ReadContents { units }, &[])
+                && let Ok(reply) = host.call(&Call::ReadContents { units }, &[])
             {
                 let known = reply
                     .contents

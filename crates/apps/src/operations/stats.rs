@@ -1,4 +1,4 @@
-//! `app stats`. It uses Docker's command line on the machines, so it works with every release there.
+//! `app stats`. It uses Docker's command line on the machines.
 
 use std::time::{Duration, Instant};
 

@@ -54,7 +54,7 @@ impl Checked {
             units.retain(|_| is_undone);
             match host.call(&Call::FinishSync { application: application.to_owned(), units }, &[]) {
                 Ok(reply) => {
-                    for warning in reply.unwrap_or_default().warnings {
+                    for warning in reply.warnings {
                         console.note(&format!("warning: {node}: {}", visible(&warning)));
                     }
                 }

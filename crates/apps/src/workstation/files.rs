@@ -23,8 +23,7 @@ const EXAMINED_FILES_MAX: usize = 64;
 
 /// No content is kept before the sizes of all mounted paths have been checked.
 pub fn read_local(project: &Project, circumstances: Circumstances<'_>) -> LocalPaths {
-    // Earlier releases cannot create links, so they get the files to which the links lead.
-    let listing = |path: PathBuf| (path.clone(), list(&path, !circumstances.can_sync));
+    let listing = |path: PathBuf| (path.clone(), list(&path));
     let trees: BTreeMap<PathBuf, Tree> = mounted_paths(project).into_iter().map(listing).collect();
     let mut local = decide(project, &trees, circumstances);
     let sent = local.mounted.iter_mut().filter(|(_, one)| one.treatment != Treatment::Data);
@@ -81,10 +80,9 @@ fn describe(path: &Path, metadata: io::Result<fs::Metadata>) -> Entry {
     entry.unwrap_or_else(|error| unusable(&error))
 }
 
-fn list(path: &Path, follows_links: bool) -> Tree {
+fn list(path: &Path) -> Tree {
     let Some(root) = root_entry(path) else { return Tree::default() };
-    let mut walk =
-        Walk { root: path.canonicalize().unwrap_or(path.to_owned()), follows_links, tree: Tree::default() };
+    let mut walk = Walk { root: path.canonicalize().unwrap_or(path.to_owned()), tree: Tree::default() };
     if root.is_directory() {
         walk.add_tracked();
         let owner = root.owner.user;
@@ -105,7 +103,6 @@ fn list(path: &Path, follows_links: bool) -> Tree {
 
 struct Walk {
     root: PathBuf,
-    follows_links: bool,
     tree: Tree,
 }
 
@@ -116,19 +113,12 @@ impl Walk {
             self.tree.is_truncated = true;
             return None;
         }
-        let (path, root) = (self.root.join(name), &self.root);
-        let entry = || match path.canonicalize() {
-            // In the container, a link that leads outside would not reach this computer's file either.
-            Ok(real) if real.starts_with(root) => describe(&real, fs::metadata(&real)),
-            _ => describe(&path, fs::symlink_metadata(&path)),
-        };
-        let plain = || describe(&path, fs::symlink_metadata(&path));
-        let follows_links = self.follows_links;
+        let path = self.root.join(name);
         Some(
             self.tree
                 .entries
                 .entry(name.to_owned())
-                .or_insert_with(|| if follows_links { entry() } else { plain() }),
+                .or_insert_with(|| describe(&path, fs::symlink_metadata(&path))),
         )
     }
 

@@ -58,13 +58,8 @@ impl Application {
         let model = serde_json::from_str(&unescaped(&self.compose(&["config", "--format=json"]))).unwrap();
         let yaml = serde_saphyr::from_str(&unescaped(&self.compose(&["config"]))).unwrap();
         let project = Project::new(&self.workstation.project(), model, &yaml).unwrap();
-        let circumstances = Circumstances {
-            choices: &BTreeMap::new(),
-            earlier: &[],
-            adopted: &BTreeMap::new(),
-            can_sync: true,
-            own_user: 0,
-        };
+        let circumstances =
+            Circumstances { choices: &BTreeMap::new(), earlier: &[], adopted: &BTreeMap::new(), own_user: 0 };
         let image = Image { reference: image().to_owned(), ..Image::unresolved(image()) };
         let inputs = Inputs {
             domain: "consul".to_owned(),

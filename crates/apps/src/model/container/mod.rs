@@ -46,7 +46,7 @@ pub struct ContainerFile {
     /// The settings for a machine whose network unit resolves names. `create` has those for the other machines.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resolver: Option<Resolver>,
-    /// By the path in the container. Release 0.4 ignores this field.
+    /// By the path in the container.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub owners: BTreeMap<String, Ownership>,
     /// This field and the following ones need format 2.

@@ -25,8 +25,6 @@ pub struct Circumstances<'a> {
     pub earlier: &'a [Description],
     /// The sources of the containers that are being adopted, by the same key as `choices`.
     pub adopted: &'a BTreeMap<String, AdoptedPath>,
-    /// Whether all machines can sync directories.
-    pub can_sync: bool,
     /// The id of the operator's user.
     pub own_user: u32,
 }
@@ -133,9 +131,7 @@ impl<'a> Decider<'a> {
         let services = || users.all.iter().map(|name| &self.project.services[*name]);
         let is_written = !users.writers.is_empty() || self.overlapping_data(path).is_some();
         let is_shared = users.all.len() > 1 || self.overlapping_data(path).is_some();
-        let can_sync = self.circumstances.can_sync
-            && !self.trees[path].is_file()
-            && services().all(Service::may_be_pinned);
+        let can_sync = !self.trees[path].is_file() && services().all(Service::may_be_pinned);
         let is_synced = match choice {
             Choice::Data | Choice::Upload | Choice::Empty => return Treatment::Data,
             Choice::Files => is_written && is_shared,

@@ -43,11 +43,7 @@ fn adoption(containers: Vec<ComposeContainer>) -> Adoption {
 fn deploy_web(project: &Project, adoption: &Adoption, earlier: Vec<Description>) -> String {
     let trees = mounted_paths(project).into_iter().map(|path| (path, Tree::default())).collect();
     let (choices, adopted) = (&BTreeMap::new(), &adoption.paths(project));
-    let local = decide(
-        project,
-        &trees,
-        Circumstances { choices, earlier: &earlier, adopted, can_sync: true, own_user: 0 },
-    );
+    let local = decide(project, &trees, Circumstances { choices, earlier: &earlier, adopted, own_user: 0 });
     let mut image = crate::model::image::Image::unresolved("a");
     image.volumes.insert("/cache".to_owned());
     let inputs = Inputs {

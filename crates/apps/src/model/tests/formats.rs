@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::model::container::{self, ContainerFile};
 use crate::model::record::{self, Record};
-use crate::model::unit::{Description, Supervision, version_of, without_replica_rules};
+use crate::model::unit::{Description, Supervision, is_from_release_0_4, version_of, without_replica_rules};
 
 const RECORD: &str = include_str!("../../../../../tests/fixtures/apps-1/record.json");
 const CONTAINER: &str = include_str!("../../../../../tests/fixtures/apps-1/container.json");
@@ -47,7 +47,12 @@ fn a_container_file_of_format_1_opens_whole() {
 fn a_unit_of_format_1_opens_whole_and_keeps_its_version() {
     parse_unit("app.shop.db@1.service", UNIT).unwrap();
     let supervision = Supervision { restart: "always", restart_seconds: 2, stop_seconds: 10 };
-    assert_eq!(Description::parse(UNIT).render("shop", "db", &supervision), without_replica_rules(UNIT));
+    assert!(is_from_release_0_4("app.shop.db@1.service", UNIT));
+    // A new unit has other commands, so only the declarations and the placement can be compared.
+    let declarations =
+        |text: &str| text.split_once("[X-Application]").unwrap().1.replace("Lasting=true\n", "");
+    let rendered = Description::parse(UNIT).render("shop", "db", &supervision);
+    assert_eq!(declarations(&rendered), declarations(without_replica_rules(UNIT)));
     assert_eq!(version_of(UNIT), "v28043b1dc7");
 }
 
@@ -55,7 +60,8 @@ fn a_unit_of_format_1_opens_whole_and_keeps_its_version() {
 fn a_unit_with_a_lasting_container_opens_whole() {
     parse_unit("app.shop.db@1.service", LASTING_UNIT).unwrap();
     let description = Description::parse(LASTING_UNIT);
-    assert!(description.is_lasting && description.may_finish && description.restarts_unhealthy);
+    assert!(!is_from_release_0_4("app.shop.db@1.service", LASTING_UNIT));
+    assert!(description.may_finish && description.restarts_unhealthy);
     let supervision = Supervision { restart: "on-failure", restart_seconds: 2, stop_seconds: 10 };
     assert_eq!(description.render("shop", "db", &supervision), LASTING_UNIT);
 }

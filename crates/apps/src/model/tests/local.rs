@@ -73,7 +73,6 @@ impl Checkout {
             choices: &self.choices,
             earlier: &self.earlier,
             adopted: &BTreeMap::new(),
-            can_sync: true,
             own_user: self.files.values().next().map_or(OPERATOR, |entry| entry.owner.user),
         };
         decide(project, &trees, circumstances)

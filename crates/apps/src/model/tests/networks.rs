@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
+use corediscover_catalog::schedule::inventory::CONTAINER_FORMAT_2;
 use serde_json::{Value, json};
 
 use crate::model::compose::Project;
-use crate::model::translate::{Inputs, Release, Translation, translate};
+use crate::model::translate::{Inputs, Translation, translate};
 use crate::model::unit::Description;
 
 fn translated(mut model: Value, inputs: &Inputs) -> Result<Translation, String> {
@@ -55,18 +56,17 @@ fn an_existing_application_and_a_file_for_a_cluster_stay_spread() {
 }
 
 #[test]
-fn only_an_internal_network_publishes_nothing_and_needs_the_current_release() {
+fn only_an_internal_network_publishes_nothing_and_needs_format_2() {
     let model = json!({
         "services": {"db": {"image": "db", "networks": {"back": null}, "ports": [{"target": 5432, "published": "5432"}]}},
         "networks": {"back": {"internal": true}},
     });
-    let db = description(model.clone(), "db");
+    let db = description(model, "db");
     assert_eq!(
         (db.networks.keys().collect::<Vec<_>>(), db.exposures.len()),
         (vec![&"zz-internal_shop_back".to_owned()], 0)
     );
-    let inputs = Inputs { release: Release::WithoutFormat2, ..Inputs::default() };
-    assert!(translated(model, &inputs).err().unwrap().contains("upgrade the machines"));
+    assert!(db.needs.contains(CONTAINER_FORMAT_2));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use crate::model::compose::Project;
-use crate::model::translate::{Inputs, Release, translate};
+use crate::model::translate::{Inputs, translate};
 use crate::model::{MOUNTS_MAX, container};
 
 fn document(services: Value) -> Value {
@@ -181,9 +181,6 @@ fn keys_that_contradict_a_schedule_are_refused() {
         let message = refusal(services);
         assert!(message.contains(wanted), "{message}");
     }
-    let inputs = Inputs { release: Release::WithoutLastingContainers, ..Inputs::default() };
-    let problems = translate(&project(with("init", true.into())), &inputs).err().unwrap();
-    assert!(problems[0].reason.contains("release does not support scheduled jobs"), "{}", problems[0]);
 }
 
 #[test]

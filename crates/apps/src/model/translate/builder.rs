@@ -11,7 +11,7 @@ use corediscover_registration::application::Registration;
 use corediscover_scheduler::model::unit_data::Store;
 
 use super::scopes::Scopes;
-use super::{Inputs, Note, Release, ServiceNotes, Translated, Translation, UPGRADE};
+use super::{Inputs, Note, ServiceNotes, Translated, Translation};
 use crate::model::Problem;
 use crate::model::changes::Contents;
 use crate::model::compose::{Project, Service};
@@ -38,8 +38,8 @@ pub(super) struct Builder<'a> {
     pub bundles: Vec<Bundle>,
     /// Whether the service writes to storage that all machines can mount.
     pub writes_shared_storage: bool,
-    /// Whether a machine without [`CONTAINER_FORMAT_2`] would run the service wrongly.
-    pub needs_new_release: bool,
+    /// Whether the container's file needs format 2.
+    pub needs_format_2: bool,
     pub first_contents: BTreeMap<Store, FirstContent>,
     /// The notes about local paths, which are the same for all services that mount them.
     pub path_notes: BTreeSet<String>,
@@ -64,7 +64,6 @@ impl<'a> Builder<'a> {
                 image,
                 is_job: project.is_job(name),
                 schedule: project.services[name].extensions.schedule.clone(),
-                is_lasting: inputs.release != Release::WithoutLastingContainers,
                 ..Description::default()
             },
             registration: Registration {
@@ -75,7 +74,7 @@ impl<'a> Builder<'a> {
             attachments: Attachments::default(),
             bundles: Vec::new(),
             writes_shared_storage: false,
-            needs_new_release: project.name.len() + 1 + name.len() > CATALOG_NAME_BYTES_MAX,
+            needs_format_2: project.name.len() + 1 + name.len() > CATALOG_NAME_BYTES_MAX,
             first_contents: BTreeMap::new(),
             path_notes: BTreeSet::new(),
             notes: Vec::new(),
@@ -105,7 +104,7 @@ impl<'a> Builder<'a> {
         }
         self.keep_host_name();
         let supervision = self.supervise()?;
-        self.choose_format().map_err(|reason| Problem::new(&place, reason, UPGRADE))?;
+        self.choose_format();
         self.attach_container()?;
         let text = self.description.render(application, self.name, &supervision);
         let unit = UnitName { application, service: self.name, instance: "1" }.unit();
@@ -134,23 +133,13 @@ impl<'a> Builder<'a> {
         Ok(())
     }
 
-    fn choose_format(&mut self) -> Result<(), &'static str> {
-        let has_format_2 = self.inputs.release.has_format_2();
-        if self.container.has_templates && !has_format_2 {
-            self.container.has_templates = false;
-            self.note("environment", "Swarm's templates are replaced only once all machines are upgraded");
-        }
+    /// The format is part of the version, so raising it without need would restart the service.
+    fn choose_format(&mut self) {
         self.container.format = container::FIRST_FORMAT;
-        if self.needs_new_release || self.container.has_templates {
+        if self.needs_format_2 || self.container.has_templates {
             self.container.format = container::FORMAT;
             self.description.needs.insert(CONTAINER_FORMAT_2.to_owned());
         }
-        if self.needs_new_release && !has_format_2 {
-            return Err(
-                "a machine's release supports neither internal networks, fixed addresses, shared processes nor long names",
-            );
-        }
-        Ok(())
     }
 
     fn attach_container(&mut self) -> Result<(), Problem> {

@@ -7,8 +7,8 @@ use corediscover_catalog::schedule::attachments::{
     AttachedFile, BYTES_MAX, Content, DIRECTORY, FILES_MAX, check_file_name,
 };
 
+use super::Builder;
 use super::mounts::KEY;
-use super::{Builder, UPGRADE};
 use crate::model::Problem;
 use crate::model::compose::{FileDefinition, FileGrant, Mode, Text};
 use crate::model::local::{EntryKind, LocalPath, ROOT, Tree};
@@ -45,16 +45,8 @@ impl<'a> Builder<'a> {
             return Ok(String::new());
         }
         let (tree, shown, name) = (&local.files, &local.shown, self.next_attachment());
-        let can_bundle = self.inputs.release.has_format_2();
-        let Some(obstacle) = self.obstacle_to_attaching(&name, tree, can_bundle) else {
+        if self.can_attach(&name, tree) {
             return Ok(self.attach(&name, tree));
-        };
-        if !can_bundle {
-            return Err(self.problem(
-                KEY,
-                format!("{shown} cannot be sent to all machines: {obstacle}"),
-                UPGRADE,
-            ));
         }
         let bundle = local.bundle().map_err(|reason| {
             self.problem(
@@ -63,31 +55,23 @@ impl<'a> Builder<'a> {
                 "copy it into the image with `build:`",
             )
         })?;
-        (self.description.has_bundles, self.needs_new_release) = (true, true);
+        (self.description.has_bundles, self.needs_format_2) = (true, true);
         self.bundles.push(bundle.clone());
         Ok(bundle.path(&self.project.name))
     }
 
-    fn obstacle_to_attaching(&self, name: &str, tree: &Tree, can_bundle: bool) -> Option<String> {
-        let (bytes_max, files_max) = if can_bundle {
-            (BYTES_MAX - RESERVED_BYTES, FILES_MAX - RESERVED_FILES)
-        } else {
-            (BYTES_MAX, FILES_MAX)
-        };
+    /// Attachments have neither links nor the modes and owners of directories.
+    fn can_attach(&self, name: &str, tree: &Tree) -> bool {
         let files = || tree.entries.iter().filter(|(_, entry)| !entry.is_directory());
         let names: usize = tree.entries.keys().map(|relative| name.len() + relative.len()).sum();
-        if ((self.attachments.bytes() + names) as u64).saturating_add(tree.bytes()) > bytes_max as u64
-            || self.attachments.files.len() + files().count() > files_max
-        {
-            return Some(format!("a service is limited to {FILES_MAX} files and 1 MiB"));
-        }
-        if can_bundle && tree.has_special_directory() {
-            return Some("attachments have no directories".to_owned());
-        }
-        files().find_map(|(relative, entry)| match entry.kind {
-            EntryKind::Link { .. } => Some(format!("the link {relative} leads outside it")),
-            _ => check_file_name(&joined(name, relative)).err(),
-        })
+        let bytes = ((self.attachments.bytes() + names) as u64).saturating_add(tree.bytes());
+        bytes <= (BYTES_MAX - RESERVED_BYTES) as u64
+            && self.attachments.files.len() + files().count() <= FILES_MAX - RESERVED_FILES
+            && !tree.has_special_directory()
+            && files().all(|(relative, entry)| {
+                !matches!(entry.kind, EntryKind::Link { .. })
+                    && check_file_name(&joined(name, relative)).is_ok()
+            })
     }
 
     fn attach(&mut self, name: &str, tree: &Tree) -> String {

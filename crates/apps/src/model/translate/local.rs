@@ -98,7 +98,7 @@ impl<'a> Builder<'a> {
             });
             self.container.data_directories.insert(on_machine.clone());
         }
-        self.needs_new_release = true;
+        self.needs_format_2 = true;
         self.path_notes.insert(format!(
             "volumes: {shown} is data on one machine, which gets your changes at each deployment. If no container writes \
              to it, `:ro` lets its services run anywhere"

@@ -35,33 +35,14 @@ use super::record::Condition;
 use super::unit::Description;
 use super::{MOUNTS_MAX, Problem, REPLICAS_MAX, SERVICES_MAX, keys};
 
-pub const UPGRADE: &str = "upgrade the machines with `corediscover fleet up --apps --binary FILE HOST...`";
 /// The name is a part of each unit's name, which systemd limits to 255 bytes.
 const APPLICATION_BYTES_MAX: usize = 90;
-
-/// The oldest release among the machines.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Release {
-    /// Release 0.4, which creates a container at each start.
-    WithoutLastingContainers,
-    /// It cannot read a container's file in format 2.
-    WithoutFormat2,
-    #[default]
-    Current,
-}
-
-impl Release {
-    pub fn has_format_2(self) -> bool {
-        self == Self::Current
-    }
-}
 
 /// Everything besides the project that a translation depends on.
 #[derive(Debug, Clone, Default)]
 pub struct Inputs {
     /// The cluster's DNS domain.
     pub domain: String,
-    pub release: Release,
     pub local: LocalPaths,
     /// The variables that secrets and configs name.
     pub variables: BTreeMap<String, String>,

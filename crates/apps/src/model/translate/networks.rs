@@ -39,7 +39,7 @@ impl<'a> Builder<'a> {
         for (key, endpoint) in &service.networks {
             let (network, endpoint) = (&self.scopes.networks[key], endpoint.clone().unwrap_or_default());
             let aliases = self.names(&endpoint.aliases)?;
-            self.needs_new_release |= network.needs_new_release;
+            self.needs_format_2 |= network.needs_format_2;
             if service.labels.get(TRAEFIK_NETWORK) == Some(&self.project.network_name(key)) {
                 self.container.set_label(TRAEFIK_NETWORK, &network.name);
             }
@@ -70,7 +70,7 @@ impl<'a> Builder<'a> {
                 "name the same service",
             ));
         }
-        self.needs_new_release |= key != "network_mode";
+        self.needs_format_2 |= key != "network_mode";
         let name = UnitName { application: &self.project.name, service: owner, instance: "1" };
         Ok(format!("container:{}", name.container()))
     }
@@ -91,9 +91,7 @@ impl<'a> Builder<'a> {
 
     fn join_cluster_network(&mut self, key: &str, name: &str, aliases: Vec<String>) {
         self.registration.names.insert(name.to_owned(), aliases.clone());
-        if self.description.is_lasting {
-            self.description.names.insert(name.to_owned(), aliases.iter().cloned().collect());
-        }
+        self.description.names.insert(name.to_owned(), aliases.iter().cloned().collect());
         let sharing = if self.project.is_network_shared(key) { Sharing::Shared } else { Sharing::Private };
         self.add_membership(Membership { network: name.to_owned(), aliases }, sharing);
     }

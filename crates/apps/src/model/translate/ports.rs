@@ -157,7 +157,7 @@ impl Builder<'_> {
                 self.problem("x-proxy-protocol", format!("{port} is not a port that the proxy opens for this service"), fix)
             })?);
         }
-        if self.description.is_lasting && published.len() > with_header.len() {
+        if published.len() > with_header.len() {
             let text = format!(
                 "a client appears as {OUTSIDE_CLIENT}, unless it connects over IPv4 to the replica's own machine, and that has \
                  HAProxy 2.8 or later. X-Forwarded-For on port 80, x-proxy-protocol and `mode: host` keep every address"
@@ -199,7 +199,7 @@ impl Builder<'_> {
                 Err(self.problem("ports", reason, "remove them"))
             };
         }
-        for Endpoint { port, tags, .. } in endpoints.values_mut().filter(|_| self.description.is_lasting) {
+        for Endpoint { port, tags, .. } in endpoints.values_mut() {
             tags.push(REPLACE_FORWARDED.to_owned());
             tags.extend((!self.description.networks.is_empty()).then(|| KEEP_CLIENT.to_owned()));
             self.description.tags.insert(*port, tags.iter().cloned().collect());

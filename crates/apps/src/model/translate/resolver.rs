@@ -1,6 +1,6 @@
 //! A container's DNS settings.
 //!
-//! A machine of release 0.4 resolves short names through search domains. A later one has a resolver that knows who asks.
+//! The cluster's resolver resolves short names for each client. A machine without that resolver uses search domains.
 
 use corediscover_catalog::network::RESOLVER;
 use corediscover_catalog::schedule::attachments::{AttachedFile, Content, DIRECTORY};
@@ -65,7 +65,7 @@ impl Builder<'_> {
                 domains.clear();
             }
         }
-        if self.description.is_lasting && !domains.is_empty() {
+        if !domains.is_empty() {
             self.container.resolver = Some(self.with_cluster_resolver(own));
         }
         // With the cluster's resolver, the domains of the networks are only a fallback.

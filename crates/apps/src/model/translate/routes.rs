@@ -21,7 +21,7 @@ impl Builder<'_> {
             let exposure = self.route(&route.route, tcp)?;
             let plain = exposure.tag().unwrap_or_default();
             let options = options(route).map_err(|reason| self.problem("x-routes", reason, ROUTE_FORMS))?;
-            // A proxy of release 0.4 ignores a tag with a timeout, and closes the service if that tag also restricts it.
+            // The tags are part of the version, so omitting the plain tag would restart the deployed services that have a timeout.
             if !options.is_empty() && route.allow.is_none() {
                 tags.push(ProxyTag { exposure: exposure.clone(), text: plain.clone() });
             }

@@ -1,6 +1,6 @@
 //! `x-schedule`: the keys that contradict a schedule, and the rules that keep two runs from overlapping.
 
-use super::{Builder, UPGRADE};
+use super::Builder;
 use crate::model::Problem;
 
 const KEY: &str = "x-schedule";
@@ -27,8 +27,6 @@ impl Builder<'_> {
             ("deploy", "a scheduled job runs once, on one machine", "remove `replicas` and `mode`")
         } else if !service.ports.is_empty() || !service.extensions.routes.is_empty() {
             (KEY, "a scheduled job cannot have routes or published ports", "remove `ports` and `x-routes`")
-        } else if !self.description.is_lasting {
-            (KEY, "a machine's release does not support scheduled jobs", UPGRADE)
         } else {
             if cron.matches_either_day() {
                 self.note(

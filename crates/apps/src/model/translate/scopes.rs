@@ -26,8 +26,8 @@ pub(super) struct PlacedNetwork {
     pub name: String,
     pub scope: Scope,
     pub definition: Network,
-    /// Whether it differs from the name in Compose in a way that earlier releases do not understand.
-    pub needs_new_release: bool,
+    /// Whether the files of its containers need format 2.
+    pub needs_format_2: bool,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -94,8 +94,8 @@ impl Scopes {
             scopes.notes.extend(reason.map(|reason| {
                 format!("{place}: it is a plain Docker network, and keeps its services on one machine, because {reason}")
             }));
-            let needs_new_release = scope == Scope::Machine || definition.internal;
-            scopes.networks.insert(key.clone(), PlacedNetwork { name, scope, definition, needs_new_release });
+            let needs_format_2 = scope == Scope::Machine || definition.internal;
+            scopes.networks.insert(key.clone(), PlacedNetwork { name, scope, definition, needs_format_2 });
         }
         scopes
     }

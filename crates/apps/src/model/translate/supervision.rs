@@ -14,10 +14,8 @@ const HOST_NAME_BYTES_MAX: usize = 57;
 impl Builder<'_> {
     /// Sets the declarations about restarts, and returns the settings for systemd.
     pub(super) fn supervise(&mut self) -> Result<Supervision, Problem> {
-        let (policy, is_lasting) = (&self.service.deploy.restart_policy, self.description.is_lasting);
-        // Docker's client, which release 0.4 runs, cannot distinguish a finished container from a stopped one.
-        let default = if is_lasting { "on-failure" } else { "always" };
-        let written = policy.condition.as_deref().or(self.service.restart.as_deref()).unwrap_or(default);
+        let policy = &self.service.deploy.restart_policy;
+        let written = policy.condition.as_deref().or(self.service.restart.as_deref()).unwrap_or("on-failure");
         let restart = match written.split(':').next().unwrap_or_default() {
             "always" | "any" | "unless-stopped" => "always",
             "on-failure" => "on-failure",
@@ -29,11 +27,10 @@ impl Builder<'_> {
         };
         let description = &mut self.description;
         description.may_finish =
-            is_lasting && description.schedule.is_none() && (description.is_job || restart != "always");
+            description.schedule.is_none() && (description.is_job || restart != "always");
         // A database that recovers after a crash looks like a hung one.
         let by_default = !description.keeps_data() && restart != "no";
-        description.restarts_unhealthy = is_lasting
-            && !description.runs_to_completion()
+        description.restarts_unhealthy = !description.runs_to_completion()
             && self.service.extensions.restart_unhealthy.unwrap_or(by_default);
         self.description.drain_seconds = self.drain_seconds();
         self.note_unchecked_start();
@@ -66,14 +63,11 @@ impl Builder<'_> {
     fn drain_seconds(&mut self) -> u64 {
         let (written, description) = (self.service.extensions.drain_seconds, &self.description);
         // The lease of an exclusive unit leaves no time for it.
-        if description.is_lasting && !description.runs_to_completion() && !description.rules.exclusive {
+        if !description.runs_to_completion() && !description.rules.exclusive {
             return written.unwrap_or(DRAIN_SECONDS);
         }
         if written.is_some_and(|seconds| seconds > 0) {
-            self.note(
-                "x-drain",
-                "it has no effect for a job, with shared storage, or while a machine has release 0.4",
-            );
+            self.note("x-drain", "it has no effect for a job or with shared storage");
         }
         0
     }
@@ -89,7 +83,7 @@ impl Builder<'_> {
             || service.uses_host_network()
             || service.uts.as_deref() == Some("host")
             || service.network_mode.contains(':');
-        if !description.is_lasting || !description.rules.pinned || description.is_job || has_other_name {
+        if !description.rules.pinned || description.is_job || has_other_name {
             return;
         }
         let name =

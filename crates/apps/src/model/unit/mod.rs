@@ -8,7 +8,7 @@ mod text;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use corediscover_catalog::schedule::application::{ANCHOR_PREFIX, UnitName};
+use corediscover_catalog::schedule::application::{ANCHOR_PREFIX, Declaration, UnitName};
 use corediscover_catalog::schedule::cron::Cron;
 use corediscover_catalog::schedule::requirements::Requirements;
 use corediscover_catalog::volume_backups::Policy;
@@ -78,8 +78,6 @@ pub struct Description {
     /// The service whose namespaces the container joins.
     pub follows: Option<String>,
     pub rules: Requirements,
-    /// Whether the container lasts as long as its version. Release 0.4 creates one at each start.
-    pub is_lasting: bool,
     /// Whether a container that ends by itself with status 0 has finished.
     pub may_finish: bool,
     pub restarts_unhealthy: bool,
@@ -152,6 +150,11 @@ impl Mount {
 /// The name of the version with this sealed text.
 pub fn version_of(text: &str) -> String {
     format!("v{}", short_digest(without_replica_rules(text), 10))
+}
+
+/// Whether release 0.4 has stored this unit of a service. Such a unit creates a container at each start.
+pub fn is_from_release_0_4(name: &str, text: &str) -> bool {
+    Declaration::read(name, text).is_some_and(|declared| declared.get(Declaration::LASTING).is_none())
 }
 
 /// The application to which a unit or an anchor belongs.

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use corediscover_base::unit_file::unit_options;
 use corediscover_catalog::schedule::STOP_TIMEOUT;
-use corediscover_catalog::schedule::application::{Declaration, PREFIX, PROGRAM, SECTION, UnitName};
+use corediscover_catalog::schedule::application::{Declaration, PROGRAM, SECTION, UnitName};
 use corediscover_catalog::schedule::jobs::SCHEDULE_KEY;
 use corediscover_catalog::schedule::requirements::Requirements;
 use corediscover_catalog::volume_backups::Policy;
@@ -39,8 +39,7 @@ impl Description {
                 .to_owned(),
             format!("[Unit]\nDescription=Service {service} of the application {application}"),
         ];
-        // With this dependency, every restart of the unit would start a Docker that the operator has stopped.
-        lines.extend((!self.is_lasting).then(|| "Wants=docker.service".to_owned()));
+        // With `Wants=`, every restart of the unit would start a Docker that the operator has stopped.
         lines.push("After=docker.service corediscover-network.service\nStartLimitIntervalSec=0".to_owned());
         let leader =
             self.follows.as_deref().map(|service| UnitName { application, service, instance: "1" }.unit());
@@ -57,7 +56,7 @@ impl Description {
             // The start may include a pull.
             format!("Restart={restart}\nRestartSec={restart_seconds}\nTimeoutStartSec=1h")
         });
-        if self.is_lasting && !self.runs_to_completion() {
+        if !self.runs_to_completion() {
             lines.push(format!("SuccessExitStatus={EXIT_STOPPED}"));
             lines
                 .extend((*restart == "on-failure").then(|| format!("RestartForceExitStatus={EXIT_STOPPED}")));
@@ -70,30 +69,14 @@ impl Description {
             self.drain_seconds + stop_seconds + STOP_MARGIN_SECONDS
         };
         lines.push(format!("TimeoutStopSec={timeout}\nSyslogIdentifier={service}"));
-        lines.extend(self.commands(application, service));
+        lines.push(format!("ExecStart={PROGRAM} app run-container %n"));
+        lines.push(format!("ExecStopPost=-{PROGRAM} app stop-container %n"));
         lines.push(format!("\n[{SECTION}]"));
         lines.extend(self.declarations());
         lines.push("\n[X-Fleet]".to_owned());
         lines.extend(leader.map(|unit| format!("MachineOf={unit}")));
         lines.extend(self.placement());
         lines.join("\n") + "\n"
-    }
-
-    fn commands(&self, application: &str, service: &str) -> Vec<String> {
-        if self.is_lasting {
-            return vec![
-                format!("ExecStart={PROGRAM} app run-container %n"),
-                format!("ExecStopPost=-{PROGRAM} app stop-container %n"),
-            ];
-        }
-        let mut commands = vec![
-            format!("ExecStartPre={PROGRAM} app create-container %n"),
-            format!("ExecStart=/usr/bin/env docker start --attach {PREFIX}{application}.{service}.%i"),
-            format!("ExecStopPost=-{PROGRAM} app remove-container %n"),
-        ];
-        // Without this command, systemd would signal only Docker's client, which does not know the stop signal.
-        commands.extend((!self.is_job).then(|| format!("ExecStop=-{PROGRAM} app remove-container %n")));
-        commands
     }
 
     fn declarations(&self) -> Vec<String> {
@@ -132,7 +115,7 @@ impl Description {
         lines.switch("Job", self.is_job);
         lines.switch("InPlace", self.is_in_place);
         lines.switch("OnePerMachine", self.is_one_per_machine);
-        lines.switch(Declaration::LASTING, self.is_lasting);
+        lines.switch(Declaration::LASTING, true);
         lines.switch("MayFinish", self.may_finish);
         lines.switch(Declaration::RESTARTS_UNHEALTHY, self.restarts_unhealthy);
         lines.switch("Stateless", self.is_stateless);
@@ -151,7 +134,7 @@ impl Description {
         lines
     }
 
-    /// The inverse of [`Self::render`]. It also reads anchors.
+    /// The inverse of [`Self::render`]. It also reads anchors, and the units of release 0.4.
     pub fn parse(text: &str) -> Self {
         let options = unit_options(text);
         let all = |key: &'static str| {
@@ -195,7 +178,6 @@ impl Description {
             is_in_place: last("InPlace").is_some(),
             is_one_per_machine: last("OnePerMachine").is_some(),
             follows: last("Follows"),
-            is_lasting: last(Declaration::LASTING).is_some(),
             may_finish: last("MayFinish").is_some(),
             restarts_unhealthy: last(Declaration::RESTARTS_UNHEALTHY).is_some(),
             shared: all("Shared").collect(),

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use anyhow::Context as _;
 use corediscover_catalog::acl::{Level, SECURITY_PATH, SecurityStatus};
-use corediscover_catalog::schedule::inventory::VOLUME_BACKUPS;
 use corediscover_catalog::schedule::messages::Health;
 use corediscover_catalog::schedule::rows::{Phase, SignedUnit};
 use corediscover_catalog::volume_backups::{Policy, SetChange, SetName, UNIT};
@@ -16,9 +15,8 @@ use crate::model::backups::survives_only_here;
 use crate::model::enumerate;
 use crate::model::plan::Wanted;
 use crate::model::resources::Resource;
-use crate::model::translate::UPGRADE;
 use crate::operations::Reporter;
-use crate::operations::remote::{Remote, machines_without};
+use crate::operations::remote::Remote;
 use crate::operations::revision::Checked;
 use crate::operations::submission::Signed;
 
@@ -36,12 +34,9 @@ pub(in crate::operations) fn check(
         note_unprotected(checked, reporter);
     }
     let overview = &checked.snapshot.overview;
-    // Before a cluster's first deployment, the machines report no abilities.
+    // Before a cluster's first deployment, only a dry run gets here, and it does not check the machines.
     if policies(checked).next().is_none() || !overview.extended {
         return Ok(());
-    }
-    if let Some(node) = machines_without(overview, VOLUME_BACKUPS).first() {
-        return Err(fault(format!("x-backup: {node} runs a release without backups"), UPGRADE));
     }
     if remote.get::<SecurityStatus>(SECURITY_PATH, &[])?.default_policy != Level::Deny {
         let reason =
@@ -96,7 +91,7 @@ fn switch_protocol(remote: &Remote<'_>) -> anyhow::Result<()> {
     result
         .map(drop)
         .context("x-backup: cannot switch the cluster to the protocol that backups need")
-        .hint(UPGRADE)
+        .hint("`corediscover status` shows the state of the servers")
 }
 
 /// Submits the unit that takes and holds the backups, unless the machines already run it.

@@ -27,7 +27,6 @@ fn refused(Refusal { reason, advice }: Refusal) -> anyhow::Error {
 }
 
 impl Remote<'_> {
-    /// The report is empty if the agent is too old to have one.
     fn backups(&self) -> anyhow::Result<Report> {
         self.get(PATH, &[])
     }

@@ -125,7 +125,7 @@ impl Switch<'_, '_, '_> {
         let (Restorer { remote, application, .. }, plan) = (self.restorer, self.plan);
         if !plan.abandoned.is_empty() {
             let reports = self.machine.guard(&guard::Request::Accept { stores: plan.abandoned.clone() })?;
-            for (store, report) in plan.abandoned.iter().zip(reports.unwrap_or_default()) {
+            for (store, report) in plan.abandoned.iter().zip(reports) {
                 let result = if report.has_content == Some(true) {
                     "uses what the machine has"
                 } else {

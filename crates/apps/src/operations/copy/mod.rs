@@ -1,4 +1,4 @@
-//! `app cp`. It uses `docker cp` on the machines, so it works with every release there, and with stopped containers.
+//! `app cp`. It uses `docker cp` on the machines, so it also works with stopped containers.
 
 mod transfer;
 

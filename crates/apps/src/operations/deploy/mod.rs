@@ -22,13 +22,13 @@ use super::connection::Connection;
 pub use super::images::ImageOptions;
 use super::images::{Builder, Images};
 use super::process::ThisProcess;
-use super::remote::{Remote, check_abilities};
+use super::remote::{Remote, check_releases};
 use super::revision::Checked;
 use super::ssh::Attempt;
 use super::stored_record::StoredRecord;
 use super::{Access, Reporter, UNCHANGED, backups, bundles, refusal, spares, submission};
 use crate::model::compose::Project;
-use crate::model::data::{Claim, LeftBehind, Replacement, services_that_gain_draining, upgraded_services};
+use crate::model::data::{Claim, LeftBehind, Replacement, upgraded_services};
 use crate::model::local::Choice;
 use crate::model::plan_summary::PlanSummary;
 use crate::model::snapshot::Snapshot;
@@ -165,12 +165,6 @@ fn note_neighbours_and_upgrades(Checked { request, snapshot, .. }: &Checked, rep
              container through crashes and reboots, and without `restart:` it has finished when it exits with status 0"
         ));
     }
-    let renewed = Vec::from_iter(services_that_gain_draining(&request.target, snapshot)).join(", ");
-    if !renewed.is_empty() {
-        reporter.console.note(&format!(
-            "note: this deployment restarts {renewed}, to give them stable addresses and draining"
-        ));
-    }
     for note in shared_names::notes(&request.target, snapshot) {
         reporter.console.note(&note);
     }
@@ -252,7 +246,7 @@ fn prepare(
         }
         Found::Replaced(adoption) => translator.inputs.adopted_networks = adoption.networks(),
     }
-    translator.read_cluster(&remote, &stored.record, &snapshot, reporter.console)?;
+    translator.read_cluster(&remote, &stored.record, &snapshot)?;
     translator.read_files(reporter)?;
     let project = &translator.project.clone();
     let mut images = Images::new(project, &snapshot, options.images, &options.services);
@@ -262,7 +256,6 @@ fn prepare(
         translator.notes.push("placement is checked only after the cluster's first deployment".to_owned());
         return Ok(Prepared { stored, checked: first.unchecked(snapshot)? });
     }
-    check_abilities(&snapshot.overview)?;
     // Lost images are pushed again below, so only the second plan may fail for lack of them.
     let has_lost_image =
         images.chosen.values().any(|image| snapshot.overview.is_image_lost(&image.reference));
@@ -319,7 +312,7 @@ fn remove_waiting_replicas(
 
 /// Makes the cluster store inventories and pins.
 fn enable(remote: &Remote<'_>) -> anyhow::Result<()> {
-    check_abilities(&remote.cluster.extended_overview()?)?;
+    check_releases(&remote.cluster.extended_overview()?)?;
     remote.cluster.change(vec![Change::EnablePins])?;
     let wait = Duration::from_secs(10);
     remote

@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use corediscover_catalog::schedule::inventory::{CONTAINER_FORMAT_2, LASTING_CONTAINERS};
-use corediscover_host::console::{Console, Usage};
+use corediscover_host::console::Usage;
 use corediscover_host::hint::fault;
 use corediscover_scheduler::operations::sealing::Sealer;
 
@@ -19,12 +18,12 @@ use crate::model::record::{ADOPT, Record};
 use crate::model::running::Running;
 use crate::model::snapshot::Snapshot;
 use crate::model::target::{Service, Target};
-use crate::model::translate::{Inputs, Release, UPGRADE, translate};
+use crate::model::translate::{Inputs, translate};
 use crate::model::{Problem, enumerate};
 use crate::operations::adoption::Takeover;
 use crate::operations::images::Images;
 use crate::operations::process::Process;
-use crate::operations::remote::{Remote, machines_without};
+use crate::operations::remote::Remote;
 use crate::operations::revision::Request;
 use crate::operations::{Reporter, containers};
 use crate::workstation::read_local;
@@ -66,7 +65,6 @@ impl<'a> Translator<'a> {
         remote: &Remote<'_>,
         record: &Record,
         snapshot: &Snapshot,
-        console: &mut dyn Console,
     ) -> anyhow::Result<()> {
         let application = &self.project.name;
         self.inputs.domain = remote.connection.domain();
@@ -83,27 +81,7 @@ impl<'a> Translator<'a> {
             self.inputs.changed_files = containers::changed_files(remote, application, snapshot)?;
             self.inputs.changed_files.retain(|file| self.options.selects(&file.service));
         }
-        self.inputs.release = self.oldest_release(snapshot, console);
         Ok(())
-    }
-
-    /// An application that already needs a release keeps needing it, and avoids the outdated machines.
-    fn oldest_release(&self, snapshot: &Snapshot, console: &mut dyn Console) -> Release {
-        let (overview, earlier) = (&snapshot.overview, &self.inputs.earlier);
-        let outdated = machines_without(overview, LASTING_CONTAINERS);
-        if !overview.extended || earlier.iter().any(|version| version.needs.contains(CONTAINER_FORMAT_2)) {
-            Release::Current
-        } else if !outdated.is_empty() && !earlier.iter().any(|version| version.is_lasting) {
-            console.note(&format!(
-                "warning: as with release 0.4, each start creates a new container, because of the release on {}; {UPGRADE}",
-                outdated.join(", ")
-            ));
-            Release::WithoutLastingContainers
-        } else if machines_without(overview, CONTAINER_FORMAT_2).is_empty() {
-            Release::Current
-        } else {
-            Release::WithoutFormat2
-        }
     }
 
     /// Reads the local paths. Their treatment depends on the earlier versions and on an adoption.
@@ -121,7 +99,6 @@ impl<'a> Translator<'a> {
             choices: &choices(project, &self.options.choices)?,
             earlier: &inputs.earlier,
             adopted: &adoption.paths(project),
-            can_sync: inputs.release.has_format_2(),
             own_user: nix::unistd::geteuid().as_raw(),
         };
         inputs.local = read_local(project, circumstances);

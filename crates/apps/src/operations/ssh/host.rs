@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use corediscover_fleet::Machine;
-use corediscover_host::console::EXIT_USAGE;
 use corediscover_scheduler::model::guard::{self, CopyReport};
 use corediscover_scheduler::model::unit_data::Store;
 use serde::Deserialize;
@@ -102,28 +101,20 @@ impl Host for Machine {
         Ok(self.run_as_root(&words, &[])?.text())
     }
 
-    fn guard(&self, request: &guard::Request) -> anyhow::Result<Option<Vec<CopyReport>>> {
+    fn guard(&self, request: &guard::Request) -> anyhow::Result<Vec<CopyReport>> {
         Machine::guard(self, request)
     }
 
     fn containers(&self, request: &machine_request::Request) -> anyhow::Result<Reports> {
         let output =
             self.run_as_root(&[self.program(), "app", "containers"], &serde_json::to_vec(request)?)?;
-        if output.code == i32::from(EXIT_USAGE) {
-            return Ok(Reports::new());
-        }
         Ok(serde_json::from_str(&output.expect_success(&format!("a request to {}", self.target.name))?)?)
     }
 
-    fn call(&self, call: &Call, payload: &[u8]) -> anyhow::Result<Option<Reply>> {
+    fn call(&self, call: &Call, payload: &[u8]) -> anyhow::Result<Reply> {
         let input = [&serde_json::to_vec(call)?[..], b"\n", payload].concat();
         let output = self.run_as_root(&[self.program(), "app", "call"], &input)?;
-        if output.code == i32::from(EXIT_USAGE) {
-            return Ok(None);
-        }
-        Ok(Some(serde_json::from_str(
-            &output.expect_success(&format!("a request to {}", self.target.name))?,
-        )?))
+        Ok(serde_json::from_str(&output.expect_success(&format!("a request to {}", self.target.name))?)?)
     }
 
     fn volume_settings(&self, names: &[&str]) -> anyhow::Result<BTreeMap<String, VolumeSettings>> {

@@ -18,6 +18,7 @@ use corediscover_scheduler::operations::signers::KeyFiles;
 use super::Access;
 use super::connection::{Connection, Host};
 use super::process::{Process, ThisProcess};
+use super::remote::check_releases;
 use crate::model::machine_facts::MachineFacts;
 use crate::model::pinning::Findings;
 use crate::workstation::docker;
@@ -85,6 +86,7 @@ fn open<'a>(access: &'a Access, console: &mut dyn Console) -> anyhow::Result<Ses
             "if you have rebuilt the cluster, run `corediscover fleet up --apps HOST...` on this computer",
         ));
     }
+    check_releases(&overview)?;
     session.reach_all(&overview, console)?;
     Ok(session)
 }

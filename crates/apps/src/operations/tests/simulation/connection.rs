@@ -203,7 +203,7 @@ impl Host for MemoryHost<'_> {
         })
     }
 
-    fn guard(&self, request: &guard::Request) -> anyhow::Result<Option<Vec<CopyReport>>> {
+    fn guard(&self, request: &guard::Request) -> anyhow::Result<Vec<CopyReport>> {
         send_to_guard(self.terminal, self.node, request)
     }
 
@@ -221,7 +221,7 @@ impl Host for MemoryHost<'_> {
         }
     }
 
-    fn call(&self, call: &Call, _: &[u8]) -> anyhow::Result<Option<Reply>> {
+    fn call(&self, call: &Call, _: &[u8]) -> anyhow::Result<Reply> {
         self.terminal.read(format!("{call:?} on {}", self.node), |world| {
             let mut reply = Reply::default();
             match call {
@@ -233,7 +233,7 @@ impl Host for MemoryHost<'_> {
                 Call::FindProject { .. } | Call::ReadContents { .. } => {}
                 _ => panic!("adoptions and bundles are not simulated"),
             }
-            Ok(Some(reply))
+            Ok(reply)
         })
     }
 
@@ -273,9 +273,9 @@ pub(super) fn send_to_guard(
     terminal: &Terminal<'_>,
     node: &str,
     request: &guard::Request,
-) -> anyhow::Result<Option<Vec<CopyReport>>> {
+) -> anyhow::Result<Vec<CopyReport>> {
     let (description, serve) =
-        (format!("{request:?} on {node}"), |world: &mut World| Ok(Some(world.machine(node).guard(request))));
+        (format!("{request:?} on {node}"), |world: &mut World| Ok(world.machine(node).guard(request)));
     match request {
         guard::Request::Inspect { .. } => terminal.read(description, serve),
         _ => terminal.write(description, serve),

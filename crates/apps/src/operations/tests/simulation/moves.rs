@@ -81,7 +81,7 @@ impl Hosts for MemoryHosts<'_> {
         })
     }
 
-    fn guard(&self, node: &str, request: &guard::Request) -> anyhow::Result<Option<Vec<CopyReport>>> {
+    fn guard(&self, node: &str, request: &guard::Request) -> anyhow::Result<Vec<CopyReport>> {
         send_to_guard(self.terminal, node, request)
     }
 
