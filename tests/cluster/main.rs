@@ -38,7 +38,6 @@ mod pebble;
 mod random;
 mod reboots;
 mod released;
-mod scope;
 mod shell;
 #[allow(dead_code, reason = "the other tests use the rest of it")]
 #[path = "../it/support/soak.rs"]

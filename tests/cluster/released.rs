@@ -6,18 +6,23 @@ use std::process::{Child, Command, Stdio};
 
 /// Returns the path of the static binary under test, which make selects.
 pub(crate) fn binary() -> PathBuf {
-    std::env::var_os("COREDISCOVER_PROGRAM").expect("run this test with `make test-cluster`").into()
+    std::env::var_os("COREDISCOVER_PROGRAM").expect("run this test with `make test-all`").into()
 }
 
 /// Returns the path of the last release's binary.
 pub(crate) fn old_binary() -> PathBuf {
-    std::env::var_os("COREDISCOVER_OLD").expect("run this test with `make test-cluster`").into()
+    std::env::var_os("COREDISCOVER_OLD").expect("run this test with `make test-all`").into()
+}
+
+/// Returns the path of the binary of release 0.4, whose units a cluster may still run.
+pub(crate) fn older_binary() -> PathBuf {
+    std::env::var_os("COREDISCOVER_OLDER").expect("run this test with `make test-all`").into()
 }
 
 /// Returns the path of the Debian package of [`binary`].
 pub(crate) fn package() -> PathBuf {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/test-package");
-    let mut files = directory.read_dir().expect("`make test-package` builds the package");
+    let mut files = directory.read_dir().expect("`make test-all` builds the package");
     files.next().unwrap().unwrap().path()
 }
 

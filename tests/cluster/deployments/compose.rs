@@ -10,7 +10,6 @@ use super::{Workstation, assert_has, boot, holder, others};
 use crate::host::Host as _;
 use crate::machines::{Machine, Network, TIMEOUT};
 use crate::manual;
-use crate::scope::Scope;
 use crate::story::RequestLoop;
 use crate::wait::eventually;
 
@@ -79,16 +78,8 @@ impl Drop for Operator {
 
 #[test]
 fn application_survives_updates_an_interruption_and_dead_machines() {
-    scenario(&Network::new(26), Scope::Core);
-}
-
-#[test]
-fn application_is_unaffected_by_mistakes_and_by_commands_for_another() {
-    scenario(&Network::new(31), Scope::Full);
-}
-
-fn scenario(network: &Network, scope: Scope) {
-    let machines = boot(network, [1, 2, 3, 4]);
+    let network = Network::new(31);
+    let machines = boot(&network, [1, 2, 3, 4]);
     let operator = Operator::new(&machines);
 
     let output = operator.run("corediscover deploy");
@@ -102,9 +93,7 @@ fn scenario(network: &Network, scope: Scope) {
     client.shell(&format!("for entry in 1 2 3 4 5; do {GET}/cgi-bin/sign; done"));
     client.shell_until(&format!("{GET}/cgi-bin/count"), &|count| count == "5");
     client.until(&["corediscover", "explain", "guestbook"], |text| !text.contains("NXDOMAIN"));
-    if scope == Scope::Full {
-        mistakes_change_nothing(&operator);
-    }
+    mistakes_change_nothing(&operator);
 
     let request = format!("{GET}/");
     let requests = RequestLoop::repeat(client, "/run/requests", &request.split(' ').collect::<Vec<_>>());
@@ -116,9 +105,7 @@ fn scenario(network: &Network, scope: Scope) {
     let request = format!("{GET}/ --retry 5 --retry-all-errors && sleep 0.5");
     let requests = RequestLoop::repeat(client, "/run/retried", &["sh", "-c", &request]);
     second_application_is_isolated(&operator, client);
-    if scope == Scope::Full {
-        second_application_is_operated(&operator, &machines);
-    }
+    second_application_is_operated(&operator, &machines);
     operator.run("corediscover app rm other");
     web_replicas_leave_a_dead_machine(&operator, &machines, [home, client]);
 
@@ -139,7 +126,7 @@ fn scenario(network: &Network, scope: Scope) {
     assert!(!client.run(&["docker", "volume", "ls"]).contains("guestbook_data"));
 }
 
-/// The scenario of `make test-apps`, which is short enough to run after each edit.
+/// This scenario is short enough to run after each edit.
 #[test]
 fn guestbook_keeps_its_entries_through_an_update() {
     let network = Network::new(28);

@@ -13,7 +13,7 @@ use super::project::{Project, container_of};
 use super::{assert_has, boot};
 use crate::host::Host as _;
 use crate::machines::{Machine, Network, TIMEOUT};
-use crate::released::{binary, old_binary};
+use crate::released::{binary, older_binary};
 use crate::wait::until_ok;
 
 const IMAGE: &str = "localhost/forward:1";
@@ -135,17 +135,17 @@ fn private_services_are_reached_through_restarts_and_moves() {
 }
 
 #[test]
-fn machine_with_the_previous_release_is_told_to_upgrade() {
+fn machine_with_release_0_4_is_told_to_upgrade() {
     let network = Network::new(101);
     let machines = boot(&network, [1]);
     let project = Project::new(&machines);
-    project.use_binary(&old_binary());
+    project.use_binary(&older_binary());
     project.run("fleetctl up --wait 4m");
     project.use_binary(&binary());
     let errors = project
         .refusal(&format!("command corediscover members --machines {} --ssh-timeout 1m", machines[0].name));
-    assert_has(&errors, "runs an earlier release");
-    assert_has(&errors, "--binary FILE");
+    assert_has(&errors, "is older than release 0.5");
+    assert_has(&errors, "fleet up");
 }
 
 fn transfers_are_complete_and_independent(project: &Project) {

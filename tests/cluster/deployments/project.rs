@@ -38,6 +38,20 @@ impl Project {
         self.run("fleetctl up --apps --wait 4m");
     }
 
+    /// Upgrades the workstation and all machines to a binary.
+    #[track_caller]
+    pub(super) fn upgrade(&self, binary: &Path, machines: &[Machine]) {
+        self.use_binary(binary);
+        self.run(&format!("fleetctl up --wait 4m --binary '{}'", binary.display()));
+        for machine in machines {
+            machine.shell("corediscover network status --wait 4m");
+            machine.shell_until(
+                "[ /proc/$(systemctl show --value -p MainPID corediscover-proxy)/exe -ef /opt/bin/corediscover ]",
+                &|_| true,
+            );
+        }
+    }
+
     #[track_caller]
     pub(super) fn run(&self, script: &str) -> String {
         self.workstation.run(script)

@@ -17,7 +17,6 @@ use self::workload::Workload;
 use crate::host::Host;
 use crate::machines::{Machine, Network};
 use crate::operator::Operator;
-use crate::scope::Scope;
 use crate::wait::print_panics_at_once;
 
 /// The network that always exists.
@@ -28,18 +27,10 @@ const UNIT: &str = "corediscover-network.service";
 const API: &str = "http://127.0.0.1:8500/v1";
 
 #[test]
-fn containers_stay_encrypted_and_isolated_through_a_reboot() {
-    scenario(&Network::new(24), Scope::Core);
-}
-
-#[test]
 fn containers_communicate_encrypted_and_isolated_through_outages() {
-    scenario(&Network::new(29), Scope::Full);
-}
-
-fn scenario(network: &Network, scope: Scope) {
+    let network = Network::new(29);
     print_panics_at_once();
-    let machines = [1, 2, 3].map(|number| Machine::blank(network, number));
+    let machines = [1, 2, 3].map(|number| Machine::blank(&network, number));
     setup::boot(&machines);
     let all = machines.each_ref();
     let [one, two, three] = all;
@@ -63,10 +54,6 @@ fn scenario(network: &Network, scope: Scope) {
 
     outages::survives_a_reboot(&workload, two);
     outages::drops_traffic_that_would_bypass_the_tunnel(&workload);
-    if scope == Scope::Core {
-        return;
-    }
-
     outages::survives_a_restart_of_docker(&workload, two);
     outages::restores_flushed_rules(&workload, two);
     outages::turns_forwarding_on_again(&workload, two);

@@ -16,25 +16,16 @@ use super::{Workstation, assert_has, boot, holder, main_pid, others};
 use crate::host::Host as _;
 use crate::machines::{Machine, Network, TIMEOUT};
 use crate::manual;
-use crate::scope::Scope;
 use crate::wait::eventually;
 
 const FILES: &str = "/run/corediscover-files";
 
 #[test]
 fn redis_keeps_its_password_secret_and_its_writes_through_moves_and_a_dead_machine() {
-    scenario(&Network::new(25), Scope::Core);
-}
-
-#[test]
-fn units_are_placed_updated_and_inspected_while_redis_keeps_its_writes() {
-    scenario(&Network::new(30), Scope::Full);
-}
-
-fn scenario(network: &Network, scope: Scope) {
-    let machines = boot(network, [1, 2, 3, 4]);
+    let network = Network::new(30);
+    let machines = boot(&network, [1, 2, 3, 4]);
     let [one, two, three, added] = &machines;
-    let registry = Registry::start(network, &machines);
+    let registry = Registry::start(&network, &machines);
     let mut operator = Workstation::new(&machines);
     "host-1,host-2,host-3".clone_into(&mut operator.machines);
     operator.run("fleetctl up --secure --scheduler; fleetctl grace 10s");
@@ -43,12 +34,10 @@ fn scenario(network: &Network, scope: Scope) {
     let counter = Counter::start(&machines);
     moves::survive_a_full_disk_and_a_killed_command(&operator, &counter, one, two);
     web::start_with_a_login(&operator, &registry);
-    if scope == Scope::Full {
-        reservations_limit_placement(&operator, two);
-        commands_run_in_the_container(&operator);
-        web::update_and_roll_back_without_an_outage(&operator, &machines);
-        web::logs_are_merged(&operator);
-    }
+    reservations_limit_placement(&operator, two);
+    commands_run_in_the_container(&operator);
+    web::update_and_roll_back_without_an_outage(&operator, &machines);
+    web::logs_are_merged(&operator);
 
     // The new machine gets the image from the others, and the files and the login from the cluster.
     operator.machines.push_str(",host-4");

@@ -15,7 +15,7 @@ use serde_json::Value;
 use self::bank::{Bank, DATABASE};
 use self::webhook::Webhook;
 use super::postgres::database::import_image;
-use super::project::{Project, workloads};
+use super::project::{Project, inspect, workloads};
 use super::{assert_has, boot, others};
 use crate::host::Host as _;
 use crate::machines::{Machine, Network, TIMEOUT};
@@ -74,6 +74,35 @@ fn set_cut_off(machine: &Machine, others: &[&Machine], is_cut_off: bool) {
             "iptables -w -t raw {action} PREROUTING -s {address} -j DROP && iptables -w -t raw {action} OUTPUT -d {address} -j DROP"
         ));
     }
+}
+
+/// The gate runs this scenario, so it stays short, and uses only the default node image.
+#[test]
+fn database_keeps_its_rows_through_an_update_and_a_restore() {
+    let network = Network::new(26);
+    let machines = boot(&network, [1, 3, 4]);
+    let project = deploy_bank(&machines, BY_REQUEST);
+    project.run("fleetctl grace 10s");
+    let webhook = Webhook::set(&network, &project);
+    let home = project.home("db", &machines);
+    let survivors = others(&machines, home);
+    let bank = Bank(survivors[0]);
+
+    let (acknowledged, container) = (bank.transfer(), inspect(home, DATABASE, "Id"));
+    project.deploy(
+        &bank::compose(BY_REQUEST).replace("    x-backup:", "    environment: {VERSION: '2'}\n    x-backup:"),
+    );
+    assert_ne!(inspect(home, DATABASE, "Id"), container, "the update replaces the container");
+    bank.audit(acknowledged);
+
+    let acknowledged = bank.transfer();
+    assert_eq!(holders(&project.back_up()), names(&survivors));
+    home.power_off();
+    webhook.wait_for(&format!("started the data of shop/db on {} is unavailable", home.name));
+    let [restore] = manual::lines("Restoring after the loss of a machine");
+    project.run(&format!("COREDISCOVER_MACHINES={} {restore}", survivors[0].name));
+    assert_eq!(bank.audit(acknowledged), acknowledged);
+    assert!(bank.transfer() > acknowledged, "the restored database accepts writes");
 }
 
 #[test]

@@ -1,6 +1,9 @@
-//! PostgreSQL, which release 0.4 has deployed, keeps every acknowledged row through an upgrade and ordinary accidents.
+//! PostgreSQL, which an earlier release has deployed, keeps every acknowledged row through an upgrade and ordinary accidents.
 
 pub(super) mod database;
+mod release_0_4;
+
+use std::path::Path;
 
 use self::database::{Database, IMAGE, import_image};
 use super::project::{
@@ -22,7 +25,6 @@ fn acknowledged_rows_survive_an_upgrade_and_ordinary_accidents() {
 }
 
 #[test]
-#[ignore = "needs the image of Debian unstable; `make test-matrix` runs it"]
 fn acknowledged_rows_survive_with_the_image_store_of_containerd() {
     let network = Network::new(44);
     scenario(&image_store::boot(&network, [1]));
@@ -52,17 +54,16 @@ struct Shop<'a> {
 }
 
 fn scenario(machines: &[Machine; 1]) {
-    let [machine] = machines;
-    add_disk(machine, DISK);
-    import_image(machine);
-    let mut shop = Shop {
-        machine,
-        project: Project::new(machines),
-        in_volume: Database::new(machine, "db"),
-        on_disk: Database::new(machine, "archive"),
-    };
-    shop.deploy_with_the_old_release();
-    shop.upgrade();
+    let mut shop = Shop::deploy_with(machines, &old_binary(), "0.5");
+    let containers = [shop.inspect("Id"), shop.inspect("State.Pid")];
+    shop.upgrade(&binary());
+    assert_has(&shop.project.deploy(&compose("db")), "shop is up to date, at revision 1");
+    shop.check("the deployment with the new release");
+    assert_eq!(
+        [shop.inspect("Id"), shop.inspect("State.Pid")],
+        containers,
+        "the deployment restarts nothing"
+    );
     shop.prune_during_a_crash_loop();
     shop.lose_the_disk();
     shop.interrupt_a_rename();
@@ -71,10 +72,32 @@ fn scenario(machines: &[Machine; 1]) {
     shop.restart_docker_with_live_restore();
     shop.terminate_the_volume_holder();
     shop.reboot();
+    shop.print_memory("this release");
     shop.add_a_backup();
 }
 
-impl Shop<'_> {
+impl<'a> Shop<'a> {
+    /// Sets up the cluster and deploys the databases with the binary of an earlier release.
+    fn deploy_with(machines: &'a [Machine; 1], binary: &Path, release: &str) -> Self {
+        let [machine] = machines;
+        add_disk(machine, DISK);
+        import_image(machine);
+        let project = Project::new(machines);
+        project.use_binary(binary);
+        assert_has(&project.run("command corediscover version"), &format!("corediscover {release}."));
+        project.form_cluster();
+        project.deploy(&compose("db"));
+        let mut shop = Self {
+            machine,
+            project,
+            in_volume: Database::new(machine, "db"),
+            on_disk: Database::new(machine, "archive"),
+        };
+        shop.check("the first deployment");
+        shop.print_memory(&format!("release {release}"));
+        shop
+    }
+
     /// Asserts that both databases have all their rows, and waits until they are reported as healthy.
     #[track_caller]
     fn check(&mut self, event: &str) {
@@ -100,43 +123,23 @@ impl Shop<'_> {
         eprintln!("the main process of a replica's unit in {release}: {memory}");
     }
 
-    fn deploy_with_the_old_release(&mut self) {
-        self.project.use_binary(&old_binary());
-        assert_has(&self.project.run("command corediscover version"), "corediscover 0.4.");
-        self.project.form_cluster();
-        self.project.deploy(&compose("db"));
-        self.check("the first deployment");
-        self.print_memory("release 0.4");
-    }
-
-    fn upgrade(&mut self) {
+    fn upgrade(&mut self, binary: &Path) {
         let processes = self.inspect("State.Pid");
-        self.project.use_binary(&binary());
-        self.project.run(&format!("fleetctl up --wait 4m --binary '{}'", binary().display()));
+        self.project.upgrade(binary, std::slice::from_ref(self.machine));
         self.check("the upgrade");
         assert_eq!(self.inspect("State.Pid"), processes, "the upgrade leaves the containers running");
-        // The units of release 0.4 would neither let the resolver listen, nor let HAProxy outlive the proxy.
-        self.machine.shell("corediscover network status --wait 4m");
+        // The unit files must let the resolver listen, and let HAProxy outlive the proxy.
         self.machine.shell_until("ss -lnup 'sport = 53'", &|sockets| sockets.contains("169.254.53.1%"));
         assert_has(&self.machine.shell("systemctl cat corediscover-network"), "CAP_NET_BIND_SERVICE");
         let until_proxy_logs = |text: &str| {
             let log = "journalctl _SYSTEMD_INVOCATION_ID=$(systemctl show --value -p InvocationID corediscover-proxy)";
             self.machine.shell_until(log, &|log| log.contains(text));
         };
-        self.machine.shell_until(
-            "[ /proc/$(systemctl show --value -p MainPID corediscover-proxy)/exe -ef /opt/bin/corediscover ]",
-            &|_| true,
-        );
         until_proxy_logs("HAProxy serves");
         self.machine.shell("systemctl restart corediscover-proxy");
         until_proxy_logs("HAProxy still serves");
-
-        assert_has(&self.project.deploy(&compose("db")), "keeps its container");
-        self.check("the deployment with the new release");
-        self.print_memory("this release");
     }
 
-    /// No command has yet switched the upgraded cluster to the protocol that backups need.
     fn add_a_backup(&self) {
         let name = self.in_volume.service;
         self.project.deploy(&compose(name).replace("['data:/data']", "['data:/data'], x-backup: true"));

@@ -8,7 +8,7 @@ use crate::deployments::project::Project;
 use crate::deployments::{assert_has, boot};
 use crate::host::Host as _;
 use crate::machines::{Machine, Network, TIMEOUT};
-use crate::released::{binary, old_binary};
+use crate::released::{binary, old_binary, older_binary};
 use crate::wait::until_ok;
 
 #[test]
@@ -38,7 +38,7 @@ fn first_deployment_after_release_0_4_fails_no_short_request() {
     let machines = boot(&network, [1, 2]);
     import_image(&machines);
     let project = Project::new(&machines);
-    project.use_binary(&old_binary());
+    project.use_binary(&older_binary());
     project.form_cluster();
     project.deploy(&format!(
         "name: shop
@@ -56,14 +56,9 @@ services:
     healthcheck: {{test: [CMD, wget, -qO-, 'http://127.0.0.1:8000/cgi-bin/headers'], interval: 2s, timeout: 1m, start_period: 4m}}
 "
     ));
-    project.use_binary(&binary());
-    project.run(&format!("fleetctl up --wait 4m --binary '{}'", binary().display()));
+    project.upgrade(&old_binary(), &machines);
+    project.upgrade(&binary(), &machines);
     for machine in &machines {
-        machine.shell("corediscover network status --wait 4m");
-        machine.shell_until(
-            &format!("[ /proc/$(systemctl show --value -p MainPID {PROXY})/exe -ef /opt/bin/corediscover ]"),
-            &|_| true,
-        );
         until_ok(TIMEOUT, || request(machine));
     }
 

@@ -18,7 +18,6 @@ use super::{assert_has, boot, image_store, main_pid};
 use crate::host::Host as _;
 use crate::machines::{Machine, Network, TIMEOUT};
 use crate::released::binary;
-use crate::scope::Scope;
 use crate::wait::{eventually, until_ok};
 
 /// With this registry in its name, an unintended pull does not leave the machine.
@@ -29,18 +28,16 @@ const PROXY: &str = "corediscover-proxy.service";
 #[test]
 fn no_request_fails_through_updates_restarts_and_an_upgrade() {
     let network = Network::new(51);
-    scenario(&network, &boot(&network, [1, 2, 3]), Scope::Core);
+    scenario(&network, &boot(&network, [1, 2, 3]));
 }
 
 #[test]
-#[ignore = "needs the image of Debian unstable; `make test-matrix` runs it"]
 fn no_request_fails_with_docker_28() {
     let network = Network::new(52);
-    scenario(&network, &image_store::boot(&network, [1, 2, 3]), Scope::Full);
+    scenario(&network, &image_store::boot(&network, [1, 2, 3]));
 }
 
 #[test]
-#[ignore = "downloads each release of HAProxy; `make test-matrix` runs it"]
 fn no_request_fails_with_each_haproxy() {
     let releases = output_of(&mut Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/haproxy/fetch")));
     for release in String::from_utf8(releases).unwrap().lines() {
@@ -56,7 +53,7 @@ fn no_request_fails_with_each_haproxy() {
                 Path::new(release).file_name().unwrap().to_str().unwrap(),
             );
         }
-        scenario(&network, &machines, Scope::Core);
+        scenario(&network, &machines);
     }
 }
 
@@ -111,7 +108,7 @@ struct Shop<'a> {
     project: Project,
 }
 
-fn scenario(network: &Network, machines: &[Machine; 3], scope: Scope) {
+fn scenario(network: &Network, machines: &[Machine; 3]) {
     import_image(machines);
     let shop = Shop { machines, project: Project::new(machines) };
     shop.project.form_cluster();
@@ -129,11 +126,9 @@ fn scenario(network: &Network, machines: &[Machine; 3], scope: Scope) {
     orders.assert_none_failed("the restart of nginx");
     shop.restart_and_upgrade_the_cluster(&orders);
     connections.iter_mut().for_each(assert_redis_responds);
-    if scope == Scope::Full {
-        shop.other_application_neither_takes_a_name_nor_a_route();
-        shop.hostname_is_stable_and_a_pending_healthcheck_delays_nothing();
-        shop.restart_and_drain_api(&orders);
-    }
+    shop.other_application_neither_takes_a_name_nor_a_route();
+    shop.hostname_is_stable_and_a_pending_healthcheck_delays_nothing();
+    shop.restart_and_drain_api(&orders);
     shop.project.run("corediscover app scale api=1");
     orders.assert_none_failed("scaling");
     let sent = orders.finish();
