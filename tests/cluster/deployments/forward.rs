@@ -145,7 +145,7 @@ fn machine_with_release_0_4_is_told_to_upgrade() {
     let errors = project
         .refusal(&format!("command corediscover members --machines {} --ssh-timeout 1m", machines[0].name));
     assert_has(&errors, "is older than release 0.5");
-    assert_has(&errors, "fleet up");
+    assert_has(&errors, "upgrade it with release 0.5 first");
 }
 
 fn transfers_are_complete_and_independent(project: &Project) {
