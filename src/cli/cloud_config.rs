@@ -26,7 +26,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let more = Draft { discovery: args.discovery, fleet: args.fleet.then_some(true), ..Draft::default() };
     if let Request::Make(made) = args.spec.request(Format::CloudConfig, more, output)? {
         output.data(&made.text(cloud_config(&made.spec)?))?;
-        if needs_discovery(&made.spec.base) {
+        if needs_discovery(&made.spec) {
             output.note(
                 "note: etcd2 needs a discovery URL: replace <token> in the file, or give --discovery URL. To use an \
                  existing etcd instead, give --etcd URL",

@@ -69,9 +69,10 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         name: args.name,
         hostname: args.hostname,
         arguments: arguments.to_vec(),
+        secure: args.secure,
     };
-    let line = if args.secure { run.secure_line() } else { run.line() };
-    let line = line.hint("put the value in a file and pass it to docker with --env-file").map_err(usage)?;
+    let line =
+        run.line().hint("put the value in a file and pass it to docker with --env-file").map_err(usage)?;
     output.data(&line)?;
     Ok(EXIT_SUCCESS)
 }

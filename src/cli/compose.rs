@@ -15,5 +15,5 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
-    print(args.spec, Format::Compose, Draft::default(), output, |spec| compose(&spec.base))
+    print(args.spec, Format::Compose, Draft::default(), output, compose)
 }

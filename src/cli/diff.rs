@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use corediscover_base::diff::unified;
 use corediscover_host::hint::WithHint as _;
+use corediscover_provision::model::Spec;
 use corediscover_provision::model::format::Format;
-use corediscover_provision::model::full::FullSpec;
 use corediscover_provision::model::spec_file;
 
 use super::spec_args::read_spec_file;
@@ -33,7 +33,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let new = read(&args.new, format)?;
     let mut text = String::new();
     if args.format.is_some() {
-        let (old_files, new_files) = (format.full_files(&old)?, format.full_files(&new)?);
+        let (old_files, new_files) = (format.files(&old)?, format.files(&new)?);
         // A file that exists on only one side is compared with an empty file.
         let mut paths: Vec<&String> = old_files.iter().chain(&new_files).map(|file| &file.path).collect();
         paths.sort();
@@ -61,7 +61,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     Ok(if args.exit_code && !text.is_empty() { EXIT_FAILED } else { EXIT_SUCCESS })
 }
 
-fn read(path: &Path, format: Format) -> anyhow::Result<FullSpec> {
+fn read(path: &Path, format: Format) -> anyhow::Result<Spec> {
     read_spec_file(path)?
         .into_spec(format)
         .hint(format_args!("see `corediscover {} --help`", format.name()))

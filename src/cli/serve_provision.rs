@@ -48,7 +48,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let site = Site { url: url.clone(), draft, explained };
     block_on(async {
         let stop_request = signals::stop_request(signals::ignore_hangup)?;
-        let bound = corediscover_provision::bind_full(args.listen, site, programs).await?;
+        let bound = corediscover_provision::bind(args.listen, site, programs).await?;
         let address = bound.address()?;
         output.data(&format!("{}/\n", url.unwrap_or_else(|| format!("http://{address}"))))?;
         let tasks = Tasks::default();

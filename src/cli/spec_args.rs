@@ -1,5 +1,5 @@
 //! Options shared by all provisioning commands. They are named after the spec file's settings, and are merged
-//! with that file into a [`FullSpec`].
+//! with that file into a [`Spec`].
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -11,13 +11,13 @@ use corediscover_catalog::network::PORT_DEFAULT;
 use corediscover_catalog::schedule::signer::Signer;
 use corediscover_host::files::{self, MODE_PUBLIC};
 use corediscover_host::hint::{WithHint as _, advise, fault};
+use corediscover_provision::model::Spec;
 use corediscover_provision::model::binary::Binary;
 use corediscover_provision::model::draft::Draft;
 use corediscover_provision::model::endpoint::{Endpoint, MachineFile, TlsFiles};
 use corediscover_provision::model::etcd::{Etcd, Peer};
 use corediscover_provision::model::explain::explain;
 use corediscover_provision::model::format::{Format, OutputFile};
-use corediscover_provision::model::full::{FullDraft, FullSpec, FullSpecError};
 use corediscover_provision::model::network::{INSECURE_WARNING, NetworkOptions};
 use corediscover_provision::model::render::RenderError;
 use corediscover_provision::model::spec::{DnsPort, Domain, NodeSource, Servers};
@@ -138,7 +138,7 @@ pub(super) enum Request {
 
 /// A valid spec, and options for its output.
 pub(super) struct RenderJob {
-    pub(super) spec: Box<FullSpec>,
+    pub(super) spec: Box<Spec>,
     explains: bool,
 }
 
@@ -161,10 +161,10 @@ impl SpecArgs {
         let (print_spec, explains) = (self.print_spec, self.explain);
         let key_source = KeySource::new(self.key_file.clone(), self.spec_file.as_deref());
         let spec = self.into_spec(format, more, output).map_err(|error| {
-            match error.downcast_ref::<FullSpecError>() {
+            match error.downcast_ref::<SpecError>() {
                 Some(fault) => {
                     let advice = match fault {
-                        FullSpecError::Base(SpecError::Tls(fault)) => fault.advice().to_owned(),
+                        SpecError::Tls(fault) => fault.advice().to_owned(),
                         _ => format!("see `corediscover {} --help`", format.name()),
                     };
                     advise(error, advice).context(Usage("these options conflict with each other"))
@@ -176,9 +176,9 @@ impl SpecArgs {
             output.data(&spec_file::print(&spec, format)?)?;
             return Ok(Request::Done);
         }
-        if spec.base.wan.federates() {
+        if spec.wan.federates() {
             // The default key file belongs to one cluster, so it would differ between the datacenters.
-            if spec.base.needs_key() && matches!(key_source, KeySource::Default(_)) {
+            if spec.needs_key() && matches!(key_source, KeySource::Default(_)) {
                 let error = fault(
                     "all federated datacenters need the same cluster key",
                     "pass it with --key-file FILE, or name its path on the machines with --encrypt-file. `sudo \
@@ -188,11 +188,11 @@ impl SpecArgs {
             }
             output.note(&format!("note: {FIREWALL_HINT}"));
         }
-        note_network(spec.network, spec.base.secure, output);
+        note_network(spec.network, spec.secure, output);
         let mut job = RenderJob { spec: Box::new(spec), explains };
         check(&job, &key_source)?;
-        if job.spec.base.needs_key() {
-            job.spec.base.key = Some(key_source.load(format, output)?);
+        if job.spec.needs_key() {
+            job.spec.key = Some(key_source.load(format, output)?);
         } else if matches!(key_source, KeySource::Given(_)) {
             let error = fault(
                 "the key would not be used",
@@ -203,22 +203,22 @@ impl SpecArgs {
         Ok(Request::Make(job))
     }
 
-    fn into_spec(self, format: Format, more: Draft, output: &mut Output) -> anyhow::Result<FullSpec> {
+    fn into_spec(self, format: Format, more: Draft, output: &mut Output) -> anyhow::Result<Spec> {
         let (flags, file) = self.drafts(more, output)?;
-        format.check_flags(&flags.base).map_err(FullSpecError::Base)?;
+        format.check_flags(&flags)?;
         Ok(flags.over(file).into_spec(format)?)
     }
 
     /// Returns the merged settings and whether `--explain` was given, for `serve-provision`, which generates
     /// several formats. Returns `None` if `--print-spec` was given.
-    pub(super) fn into_draft(self, output: &mut Output) -> anyhow::Result<Option<(FullDraft, bool)>> {
+    pub(super) fn into_draft(self, output: &mut Output) -> anyhow::Result<Option<(Draft, bool)>> {
         if self.print_spec {
             return Ok(None);
         }
         let (explains, has_key) = (self.explain, self.key_file.is_some());
         let (flags, file) = self.drafts(Draft::default(), output)?;
         let draft = flags.over(file);
-        if draft.base.wan.federates() && draft.base.encrypt_file.is_none() {
+        if draft.wan.federates() && draft.encrypt_file.is_none() {
             let error = fault(
                 "federation needs a shared cluster key, which serve-provision would give to anybody who can reach it",
                 "put the key into the machines' image and name it with --encrypt-file, or generate the user-data with \
@@ -226,23 +226,23 @@ impl SpecArgs {
             );
             return Err(error.context(Usage("these settings cannot be served")));
         }
-        if has_key || draft.clone().into_spec(Format::CloudInit).is_ok_and(|spec| spec.base.needs_key()) {
+        if has_key || draft.clone().into_spec(Format::CloudInit).is_ok_and(|spec| spec.needs_key()) {
             let error = fault(SpecError::KeyNotServed, "see `corediscover serve-provision --help`");
             return Err(error.context(Usage("these settings cannot be served")));
         }
-        note_network(draft.network, draft.base.secure == Some(true), output);
+        note_network(draft.network, draft.secure == Some(true), output);
         Ok(Some((draft, explains)))
     }
 
     /// Returns two drafts: one from the flags and the command's own settings in `more`, and one from the spec
     /// file.
-    fn drafts(self, more: Draft, output: &mut Output) -> anyhow::Result<(FullDraft, FullDraft)> {
+    fn drafts(self, more: Draft, output: &mut Output) -> anyhow::Result<(Draft, Draft)> {
         let file = match &self.spec_file {
             Some(path) => read_spec_file(path)?,
-            None => FullDraft::default(),
+            None => Draft::default(),
         };
         if let Some(path) = &self.spec_file
-            && file == FullDraft::default()
+            && file == Draft::default()
         {
             output.note(&format!(
                 "warning: {} has no settings, so only the flags and the defaults apply. If you redirected the output \
@@ -250,7 +250,7 @@ impl SpecArgs {
                 path.display()
             ));
         }
-        let base = Draft {
+        let flags = Draft {
             servers: self.servers,
             etcd: self.etcd,
             etcd_files: TlsFiles { ca: self.etcd_ca, cert: self.etcd_cert, key: self.etcd_key },
@@ -270,11 +270,10 @@ impl SpecArgs {
             client: self.client,
             systemd: self.oldest_systemd,
             wan: self.wan.into(),
+            network: self.network.into(),
+            acme: self.acme.into(),
             ..more
         };
-        let mut flags = FullDraft::from(base);
-        flags.network = self.network.into();
-        flags.acme = self.acme.into();
         Ok((flags, file))
     }
 }
@@ -299,7 +298,7 @@ impl RenderJob {
 
     /// Prints a note to stderr if the generated configuration needs a local etcd that it does not install.
     pub(super) fn note_etcd(&self, output: &mut Output) {
-        if matches!(self.spec.base.etcd, Etcd::Local { .. }) {
+        if matches!(self.spec.etcd, Etcd::Local { .. }) {
             output.note(
                 "note: each machine needs an etcd on 127.0.0.1:2379, which the generated configuration does not \
                  install. Use --etcd URL for another etcd, or --join ADDRESS,… to work without etcd",
@@ -331,9 +330,9 @@ fn combine(entries: Vec<Binary>) -> anyhow::Result<Option<Binary>> {
 }
 
 /// Reads a spec file. Errors include file, line and column.
-pub(super) fn read_spec_file(path: &Path) -> anyhow::Result<FullDraft> {
+pub(super) fn read_spec_file(path: &Path) -> anyhow::Result<Draft> {
     let text = files::read_text(path).hint("--print-spec prints a spec file to start from")?;
-    spec_file::read_full(&text)
+    spec_file::read(&text)
         .with_context(|| format!("{} is not a spec file", path.display()))
         .hint("--print-spec prints a spec file with an explanation of each setting")
 }
@@ -344,7 +343,7 @@ pub(super) fn print(
     format: Format,
     more: Draft,
     output: &mut Output,
-    make: impl FnOnce(&FullSpec) -> Result<String, RenderError>,
+    make: impl FnOnce(&Spec) -> Result<String, RenderError>,
 ) -> anyhow::Result<u8> {
     if let Request::Make(made) = args.request(format, more, output)? {
         let text = make(&made.spec)?;

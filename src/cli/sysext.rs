@@ -10,7 +10,7 @@ use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_provision::Program;
 use corediscover_provision::model::draft::Draft;
 use corediscover_provision::model::format::Format;
-use corediscover_provision::model::sysext::{BINARY_FILE, Host, NAME, sysext_for};
+use corediscover_provision::model::sysext::{BINARY_FILE, Host, NAME, sysext};
 
 use super::spec_args::{Request, SpecArgs, write_files};
 use super::{EXIT_SUCCESS, Output};
@@ -44,7 +44,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         args.spec.request_checked(Format::Sysext, Draft::default(), output, |job, key_source| {
             let published = args.out.as_deref().and_then(|tree| key_source.within(tree));
             match published {
-                Some(path) if job.spec.base.needs_key() => Err(fault(
+                Some(path) if job.spec.needs_key() => Err(fault(
                     format!(
                         "the cluster key {} would become part of the image, which every user can read",
                         path.display()
@@ -65,7 +65,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
             }
             None => std::env::consts::ARCH.parse::<Architecture>().ok(),
         };
-        write_files(&out, &made, sysext_for(&made.spec, &args.system, architecture)?, output)?;
+        write_files(&out, &made, sysext(&made.spec, &args.system, architecture)?, output)?;
         if !args.no_binary {
             output.data(&format!("{}\n", copy_binary(args.program, &out)?.display()))?;
         }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use corediscover_host::hint::fault;
 use corediscover_provision::model::draft::Draft;
 use corediscover_provision::model::format::{Format, OutputFile};
-use corediscover_provision::model::units::{Manager, UnitFile, full_unit_files};
+use corediscover_provision::model::units::{Manager, UnitFile, unit_files};
 use corediscover_provision::model::{network, proxy, reboot, scheduler, template, tokens};
 
 use super::spec_args::{Request, SpecArgs, write_files};
@@ -37,22 +37,22 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let fleet = if args.fleet || args.systemd { Some(args.fleet) } else { None };
     let request = args.spec.request(Format::Units, Draft { fleet, ..Draft::default() }, output)?;
     if let (Request::Make(made), Some(out)) = (request, args.out) {
-        let manager = if made.spec.base.fleet { Manager::Fleet } else { Manager::Systemd };
-        let mut files = full_unit_files(&made.spec, manager)?;
+        let manager = if made.spec.fleet { Manager::Fleet } else { Manager::Systemd };
+        let mut files = unit_files(&made.spec, manager)?;
         if !args.only.is_empty() {
-            files.push(reboot::unit_file(&made.spec.base, manager)?);
-            files.push(template::unit_file(&made.spec.base, manager)?);
-            if !made.spec.base.secure {
-                files.push(tokens::unit_file(&made.spec.base, manager)?);
+            files.push(reboot::unit_file(&made.spec, manager)?);
+            files.push(template::unit_file(&made.spec, manager)?);
+            if !made.spec.secure {
+                files.push(tokens::unit_file(&made.spec, manager)?);
             }
-            if !made.spec.base.scheduler {
-                files.push(scheduler::unit_file(&made.spec.base, manager)?);
+            if !made.spec.scheduler {
+                files.push(scheduler::unit_file(&made.spec, manager)?);
             }
             if !made.spec.network.is_enabled() {
                 files.push(network::unit_file(&made.spec, manager)?);
             }
-            if !made.spec.base.proxy {
-                files.push(proxy::unit_file(&made.spec.base, manager)?);
+            if !made.spec.proxy {
+                files.push(proxy::unit_file(&made.spec, manager)?);
             }
         }
         let files = chosen(files, &args.only)?;

@@ -7,7 +7,7 @@ use corediscover_host::hint::WithHint as _;
 use corediscover_provision::model::draft::Draft;
 use corediscover_provision::model::etcd::Url;
 use corediscover_provision::model::format::Format;
-use corediscover_provision::model::vagrant::{BoxName, KEY_COPY, Machines, OwnBox, vagrant_with};
+use corediscover_provision::model::vagrant::{BoxName, KEY_COPY, Machines, OwnBox, vagrant};
 
 use super::spec_args::{Request, SpecArgs, write_files};
 use super::{EXIT_SUCCESS, Output, Usage, spec_key};
@@ -35,11 +35,11 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let request =
         args.spec.request_checked(Format::Vagrant, Draft::default(), output, |job, key_source| {
             args.machines
-                .check(&job.spec.base)
+                .check(&job.spec)
                 .hint("see `corediscover vagrant --help`")
                 .map_err(|error| error.context(Usage("these options conflict with each other")))?;
             match &args.out {
-                Some(out) if job.spec.base.needs_key() => key_source.refuse_new_key_over(&out.join(KEY_COPY)),
+                Some(out) if job.spec.needs_key() => key_source.refuse_new_key_over(&out.join(KEY_COPY)),
                 _ => Ok(()),
             }
         })?;
@@ -47,11 +47,11 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         let url = args.box_url.map(|url| url.to_string());
         let own_box = args.own_box.map(|name| OwnBox { name, url });
         let path = out.join(KEY_COPY);
-        if let Some(key) = &made.spec.base.key {
+        if let Some(key) = &made.spec.key {
             spec_key::refuse_other_key(&path, key)?;
         }
-        write_files(&out, &made, vagrant_with(&made.spec, args.machines, own_box.as_ref())?, output)?;
-        if let Some(key) = &made.spec.base.key {
+        write_files(&out, &made, vagrant(&made.spec, args.machines, own_box.as_ref())?, output)?;
+        if let Some(key) = &made.spec.key {
             write_atomic(&path, key.to_base64().as_bytes(), MODE_PRIVATE)?;
             output.data(&format!("{}\n", path.display()))?;
         }

@@ -367,7 +367,7 @@ fn gossip() -> Vec<Vec<u8>> {
 
 fn user_data() -> Vec<Vec<u8>> {
     let spec = Spec::default();
-    let mut seeds = vec![cloud_config(&spec.clone().into()).unwrap().into_bytes()];
+    let mut seeds = vec![cloud_config(&spec).unwrap().into_bytes()];
     for manager in [Manager::Systemd, Manager::Fleet] {
         seeds.extend(unit_files(&spec, manager).unwrap().into_iter().map(|file| file.text.into_bytes()));
     }

@@ -1,10 +1,7 @@
 //! Reads the changes that an operator has made to corediscover's units on a machine, and adds our own drop-ins.
 
 use corediscover_doctor::model::proxy_exposure::ProxyCommand;
-use corediscover_host::hint::fault;
 use corediscover_provision::model::proxy::{IPV6_KEY, ONLY_ROUTES_DROP_IN, PROXY, only_routes_drop_in};
-use corediscover_provision::model::system::Systemd;
-use corediscover_provision::model::upgrade::{DROP_IN, UPGRADES};
 use corediscover_scheduler::unmanaged::SYSTEM;
 
 use super::Machine;
@@ -12,8 +9,6 @@ use crate::model::formation::Customisation;
 use crate::model::waiting_proxy;
 
 const ADDITIONS_SCRIPT: &str = include_str!("scripts/list-additions.sh");
-/// Whether the unit file $1 lacks the word $2. The file is missing if a package has the unit, and empty if it is masked.
-const LACKS_SCRIPT: &str = r#"[ -s "$1" ] && ! grep -q "$2" "$1""#;
 
 impl Machine {
     /// Reads the command of the machine's proxy; `None` if it has no such unit.
@@ -25,16 +20,7 @@ impl Machine {
     }
 
     /// Makes the machine's future proxy derive no routes from the names of services.
-    pub(crate) fn restrict_proxy(&self, keeps_binary: bool) -> anyhow::Result<()> {
-        // An older binary would ignore the variable, and make every service public.
-        if keeps_binary
-            && !self.connection.look(&[self.program(), "proxy", "--help"])?.text().contains("--only-routes")
-        {
-            return Err(fault(
-                "the machine's binary is too old for applications",
-                "upgrade it: run the command again with --binary FILE",
-            ));
-        }
+    pub(crate) fn restrict_proxy(&self) -> anyhow::Result<()> {
         let path = format!("{SYSTEM}/{PROXY}.d/{ONLY_ROUTES_DROP_IN}");
         self.put_file_if_other(&path, only_routes_drop_in().as_bytes(), "0644").map(drop)
     }
@@ -85,27 +71,6 @@ impl Machine {
         let script = r#""$1" kv get "$2" >/dev/null 2>&1 || "$1" kv put "$2" true"#;
         let output = self.run_api_client(&["sh", "-c", script, "sh", self.program(), IPV6_KEY], &[])?;
         output.expect_success("turning on IPv6 for the proxy").map(drop)
-    }
-
-    /// Adds a drop-in to the units that an earlier release has written. Returns the units that have changed.
-    pub(crate) fn upgrade_units(&self, systemd: Systemd) -> anyhow::Result<Vec<&'static str>> {
-        let mut changed = Vec::new();
-        // An old systemd cannot keep HAProxy running, so even this release's unit lacks these settings there.
-        for upgrade in UPGRADES.iter().filter(|upgrade| upgrade.unit != PROXY || !systemd.is_old()) {
-            let unit = format!("{SYSTEM}/{}", upgrade.unit);
-            if self.run_as_root(&["sh", "-c", LACKS_SCRIPT, "sh", &unit, upgrade.marker], &[])?.code != 0 {
-                continue;
-            }
-            let drop_in =
-                upgrade.drop_in(&self.run_as_root(&["systemctl", "cat", upgrade.unit], &[])?.text());
-            if self.put_file_if_other(&format!("{unit}.d/{DROP_IN}"), drop_in.as_bytes(), "0644")? {
-                changed.push(upgrade.unit);
-            }
-        }
-        if !changed.is_empty() {
-            self.systemctl(&["daemon-reload"], &[])?;
-        }
-        Ok(changed)
     }
 
     /// Reads the operator's drop-ins and optional units.

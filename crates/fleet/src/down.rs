@@ -6,18 +6,19 @@ use super::Machine;
 use super::queries::with_variable;
 use super::up::{BINARY_MODE, NEW_BINARY_PATH};
 use crate::model::formation::architecture_of;
+use crate::model::release::is_unsupported;
 
 impl Machine {
-    /// Whether the machine has a binary with the `uninstall` command.
+    /// Whether the machine has a working binary of a supported release, which can uninstall itself.
     ///
     /// # Errors
     /// If the connection is lost.
     pub fn can_uninstall(&self) -> anyhow::Result<bool> {
-        Ok(self.run_as_root(&[self.program(), "uninstall", "--help"], &[])?.code == 0)
+        Ok(self.version_of(self.program())?.is_some_and(|version| !is_unsupported(&version)))
     }
 
-    /// Uninstalls corediscover and returns the command's output. Uploads and runs `program` if the machine's
-    /// own binary has no `uninstall` command.
+    /// Uninstalls corediscover and returns the command's output. Uploads and runs `program` if the machine has
+    /// no usable binary.
     ///
     /// # Errors
     /// If the machine cannot leave its cluster, or a step fails.
@@ -27,7 +28,7 @@ impl Machine {
             if architecture_of(program) != Some(self.survey.architecture.as_str()) {
                 return Err(fault(
                     format!(
-                        "the installed binary has no `uninstall` command, and the local binary does not run on {}",
+                        "the machine has no usable binary, and the local binary does not run on {}",
                         self.survey.architecture
                     ),
                     "pass a binary for that architecture with --binary",

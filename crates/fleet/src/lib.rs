@@ -9,6 +9,7 @@
 //! | [`model`] | pure logic, such as placement over SSH and fleetctl's tables |
 //! | [`model::formation`] | the plan of `fleet up` |
 //! | [`model::addresses`], [`address_test`] | the test of the machines' addresses, and its part that runs on the machines |
+//! | [`model::release`], `release` | the refusal of releases that are too old, by the output of `corediscover version` |
 //! | [`model::securing`] | the plan of `fleet secure` |
 //! | `data` | the copying of volumes for `fleet move`, including the part that runs on the machines |
 //! | the other modules | the remote operations, as methods of [`Machine`] |
@@ -36,6 +37,7 @@ mod probe_tests;
 mod proof;
 mod queries;
 mod reboots;
+mod release;
 mod scheduler;
 mod secure;
 pub mod settings;
@@ -138,7 +140,7 @@ impl Machine {
         in_runner.unwrap_or_else(|| self.connection.run_within(&self.words_as_root(words), input, limit))
     }
 
-    /// Makes later programs that run as root share one SSH session, if the user and the machine's release allow that.
+    /// Makes later programs that run as root share one SSH session, if the user may be root and the machine has the binary.
     fn start_runner(&self) {
         self.connection.start_runner(&self.words_as_root(&[self.program(), "operator", "run-programs"]));
     }

@@ -5,8 +5,8 @@ use std::time::Duration;
 use corediscover_catalog::network::{Settings, Topology};
 use corediscover_host::hint::fault;
 use corediscover_network::model::status::Status;
+use corediscover_provision::model::Spec;
 use corediscover_provision::model::draft::Draft;
-use corediscover_provision::model::full::FullSpec;
 use corediscover_provision::model::network::{self, NETWORK, NetworkOptions};
 use corediscover_provision::model::units::Manager;
 use corediscover_scheduler::unmanaged::SYSTEM;
@@ -35,9 +35,8 @@ impl Machine {
 
     /// Writes and enables the unit, and restarts it if it has changed. Returns whether it has changed.
     pub(crate) fn install_network(&self, options: NetworkOptions, facts: &Facts) -> anyhow::Result<bool> {
-        let mut spec = FullSpec::from(self.client_spec(facts)?);
-        spec.network = options;
-        // A member from an earlier release has the settings file's drop-in only for its other units.
+        let spec = Spec { network: options, ..self.client_spec(facts)? };
+        // A member may have the settings file's drop-in only for its other units, depending on the release that set it up.
         if facts.settings != Draft::default() {
             self.put_drop_in(NETWORK)?;
         }

@@ -8,7 +8,6 @@ use std::thread::{self, JoinHandle};
 
 use anyhow::Context as _;
 use corediscover_base::shell::command_line;
-use corediscover_host::console::EXIT_USAGE;
 use corediscover_host::hint::fault;
 use corediscover_ssh::{Answer, Stream};
 
@@ -64,7 +63,9 @@ impl Machine {
                 ));
             }
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
-                return Err(early_exit(&thread.join().ok().context("the connection's thread failed")??));
+                let answer = thread.join().ok().context("the connection's thread failed")??;
+                self.check_release(self.program())?;
+                return Err(early_exit(&answer));
             }
             Err(error) => {
                 return Err(error).context(format!("the machine did not respond within {timeout:?}"));
@@ -89,12 +90,6 @@ impl Machine {
 
 fn early_exit(answer: &Answer) -> anyhow::Error {
     let errors = answer.errors();
-    if answer.code == i32::from(EXIT_USAGE) && errors.contains("subcommand") {
-        return fault(
-            "this machine runs an earlier release, which cannot relay connections",
-            "upgrade the machines with `corediscover fleet up --binary FILE HOST...`",
-        );
-    }
     if answer.code == NOT_FOUND || errors.contains("command not found") {
         return fault(
             "corediscover is not installed on this machine",

@@ -11,7 +11,6 @@ use serde_json::Value;
 
 use super::Machine;
 use crate::model::examination::Clock;
-use crate::model::formation::Facts;
 use crate::model::overview::{CONTAINERS_SCRIPT, Runs};
 
 /// The agent's HTTP port, unless its unit sets a different one.
@@ -64,25 +63,6 @@ impl Machine {
         let script = ["sh", "-c", CONTAINERS_SCRIPT];
         let words = if self.check_root().is_ok() { self.words_as_root(&script) } else { script.to_vec() };
         Ok(Runs { services, checks, containers: self.connection.look(&words)?.text() })
-    }
-
-    /// Returns a warning with the fix if the resolver is ready for the machine's containers, but they do not use
-    /// it. That happens when dockerd was not restarted, because a container was running.
-    ///
-    /// # Errors
-    /// If the connection is lost.
-    pub fn container_dns_warning(&self, facts: &Facts) -> anyhow::Result<Option<String>> {
-        // `Facts::left_out` reports each of these cases.
-        if !facts.docker || !facts.resolved || facts.podman_lacks_dns {
-            return Ok(None);
-        }
-        let (status, domain) = (self.resolver_status(facts)?, facts.in_force().unwrap_or_default().domain);
-        Ok(status.container.zip(status.container_fix).map(|(cause, fix)| {
-            format!(
-                "warning: containers cannot resolve names in the domain {}: {cause}. Run there as root: {fix}",
-                domain.as_str()
-            )
-        }))
     }
 
     /// Runs `corediscover doctor` on the machine. Returns its report and the offset of the machine's clock

@@ -1,7 +1,6 @@
 //! Sets up the scheduler's executor on a machine, and edits the machine's allowed signers.
 
 use corediscover_catalog::schedule::{METADATA_FILE, SIGNERS_FILE};
-use corediscover_host::hint::fault;
 use corediscover_provision::model::scheduler::{self, SCHEDULER};
 use corediscover_provision::model::units::Manager;
 
@@ -26,12 +25,6 @@ impl Machine {
     /// Enables and starts the executor. Metadata is written only if the machine's entry in the list has any, so
     /// that naming a machine without its metadata moves no units. Returns whether the metadata has changed.
     pub fn start_scheduler(&self, facts: &Facts) -> anyhow::Result<bool> {
-        if self.connection.look(&[self.program(), "scheduler", "--help"])?.code != 0 {
-            return Err(fault(
-                "the machine's binary has no scheduler",
-                "upgrade it: run the command again with --binary FILE",
-            ));
-        }
         let metadata: String =
             self.target.metadata.iter().map(|(key, value)| format!("{key}={value}\n")).collect();
         let is_changed =

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
-use corediscover_base::protocol;
 use corediscover_catalog::acl::audit::AuditReport;
-use corediscover_catalog::acl::{Level, MachineToken, SecurityMode, SecurityStatus};
+use corediscover_catalog::acl::{Level, MachineToken, SecurityStatus};
 use corediscover_host::hint::{WithHint as _, fault, split_answer};
 use corediscover_provision::model::Spec;
 use corediscover_provision::model::in_force::FILE;
@@ -31,6 +30,7 @@ impl Machine {
     /// If we lack root access or a required token, or the agent does not respond.
     pub fn read_member(&self) -> anyhow::Result<Member> {
         self.check_root()?;
+        self.check_release(self.program())?;
         let status = self.permitted_status()?;
         if status.is_null() {
             return Err(fault(
@@ -40,12 +40,9 @@ impl Machine {
         }
         let node = status["node"].as_str().map_or_else(|| self.survey.node_name(), str::to_owned);
         let peers = self.peers()?;
-        let is_new_enough = peers.iter().any(|peer| {
-            peer.name == node && protocol::of_tags(&peer.tags.clone().into()) >= SecurityMode::PROTOCOL
-        });
-        let security = is_new_enough.then(|| self.security()).transpose()?;
+        let security = self.security()?;
         let has_leader = status["leader"] != "";
-        if has_leader && security.is_some_and(|security| security.default_policy != Level::Off) {
+        if has_leader && security.default_policy != Level::Off {
             // Even with default allow, only a token may change the mode. Find that out before the first step.
             self.agent_output(&["acl", "policy", "list"], &[])?;
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use corediscover_host::hint::{WithHint as _, advise, fault};
+use corediscover_host::hint::{WithHint as _, advise};
 use corediscover_provision::model::in_force::{DROP_IN, FILE, InForce, NEW_FILE, READING_UNITS, drop_in};
 use corediscover_provision::model::units::AGENT;
 use corediscover_scheduler::unmanaged::SYSTEM;
@@ -13,8 +13,6 @@ use crate::model::settings::{SCRIPT, State};
 /// Mode of the settings file and the drop-ins. They have no secrets, and the units' users must be able to read them.
 pub(super) const MODE: &str = "0644";
 pub(super) const CHANGE_SCRIPT: &str = include_str!("scripts/change-settings.sh");
-/// A flag whose presence in `--help` shows that the agent supports the settings file.
-const FLAG: &str = "--settings";
 
 impl Machine {
     /// Reads the settings that the machine runs with, without changing anything.
@@ -30,13 +28,7 @@ impl Machine {
         let state = State::read(&output).map_err(|error| {
             advise(error.into(), "fix this or leave this machine out; nothing was changed")
         })?;
-        let help = self.connection.look(&[state.program.as_str(), "agent", "--help"])?;
-        if !help.text().contains(FLAG) {
-            return Err(fault(
-                format!("{} is from an earlier release that does not support a settings file", state.program),
-                "upgrade the machine first, for example with `corediscover fleet up` and the same machines",
-            ));
-        }
+        self.check_release(&state.program)?;
         Ok(state)
     }
 

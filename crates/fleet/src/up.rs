@@ -47,8 +47,8 @@ pub enum Units {
     /// All units: the machine is new.
     All {
         units: Vec<UnitFile>,
-        /// The settings for the settings file, if the machine uses one instead of flags in the units.
-        settings: Option<InForce>,
+        /// The content of the settings file.
+        settings: InForce,
         /// The cluster key, whose file the agent's unit refers to.
         key: Option<ClusterKey>,
     },
@@ -78,20 +78,6 @@ pub struct InstallReport {
 }
 
 impl Machine {
-    /// Like [`Machine::read_facts`], for a machine that must have this architecture.
-    ///
-    /// # Errors
-    /// If the machine has another architecture, or cannot be used.
-    pub fn facts(&self, architecture: &str) -> anyhow::Result<Facts> {
-        if self.survey.architecture != architecture {
-            return Err(fault(
-                format!("the machine is {}, but the binary is for {architecture}", self.survey.architecture),
-                "pass a binary for that architecture with --binary",
-            ));
-        }
-        self.read_facts()
-    }
-
     /// Reads the machine's state for `fleet up`, without changing anything.
     ///
     /// # Errors
@@ -153,10 +139,9 @@ impl Machine {
         match units {
             Units::All { units, settings, key } => {
                 let is_new_key = key.as_ref().map(|key| self.put_key(key)).transpose()? == Some(true);
-                let has_settings =
-                    settings.as_ref().map(|settings| self.put_settings(settings)).transpose()?;
+                let has_new_settings = self.put_settings(settings)?;
                 done.units = self.put_units(units)?;
-                let is_other = done.units > 0 || has_settings == Some(true) || is_new_key;
+                let is_other = done.units > 0 || has_new_settings || is_new_key;
                 // Do this even if nothing was written this time, because an earlier run may have been
                 // interrupted before this step.
                 let verb = if is_other || done.binary || facts.stale { "restart" } else { "start" };
@@ -170,12 +155,6 @@ impl Machine {
                     self.enable(units, "start")?;
                 }
                 done.to_restart = facts.runs && !keeps && (done.binary || facts.stale);
-                let upgraded =
-                    if done.keeps { Vec::new() } else { self.upgrade_units(Systemd::found(facts.systemd))? };
-                done.units += upgraded.len();
-                if !upgraded.is_empty() && !done.to_restart {
-                    self.systemctl(&["--no-block", "try-restart"], &upgraded)?;
-                }
                 if facts.runs {
                     done.starting.clone_from(&facts.starting);
                     done.revived.clone_from(&facts.down);
@@ -269,24 +248,6 @@ impl Machine {
             .expect_success("the restart")
             .map(|_| ())
             .hint(format!("`journalctl -u {AGENT}` on that machine shows the agent's log"))
-    }
-
-    /// Whether the machine's binary has the command for moving to another cluster. Release 0.1 does not.
-    ///
-    /// # Errors
-    /// If the connection is lost.
-    pub fn can_move(&self) -> anyhow::Result<bool> {
-        let help = self.connection.look(&[BINARY_PATH, "operator", "reset", "--help"])?;
-        Ok(help.text().contains("--encrypt"))
-    }
-
-    /// The command that a user types on the machine to run corediscover.
-    ///
-    /// # Errors
-    /// If the connection is lost.
-    pub fn program_name(&self) -> anyhow::Result<&'static str> {
-        let found = self.connection.look(&["sh", "-c", "command -v corediscover"])?;
-        Ok(if found.code == 0 { "corediscover" } else { BINARY_PATH })
     }
 
     /// Runs a corediscover subcommand against the machine's agent, and returns its output if it succeeds.

@@ -14,14 +14,6 @@ use super::settings::{CHANGE_SCRIPT, MODE};
 const HEAD: &str = "# Written by corediscover fleet up: the settings for federation with other datacenters.";
 
 impl Machine {
-    /// Whether the installed binary supports federation. Earlier releases do not list the flag in their help.
-    ///
-    /// # Errors
-    /// If the connection is lost.
-    pub fn supports_wan(&self) -> anyhow::Result<bool> {
-        Ok(self.connection.look(&[BINARY_PATH, "agent", "--help"])?.text().contains("--retry-join-wan"))
-    }
-
     /// Checks that the installed binary can detect the WAN address, without which the agent would not start.
     ///
     /// # Errors

@@ -1,8 +1,8 @@
 //! Generates, validates and serves user-data and systemd units.
 //!
-//! [`model`] is pure. It generates user-data and units from a validated [`model::full::FullSpec`], with one file for each
+//! [`model`] is pure. It generates user-data and units from a validated [`model::Spec`], with one file for each
 //! format. Its `lint/` has one file for each language. To add a format, add a file to `model/` and describe the
-//! format's capabilities in `model/format.rs`. New settings belong in `model/full.rs`.
+//! format's capabilities in `model/format.rs`. New settings belong in `model/draft.rs` and `model/spec.rs`.
 //!
 //! The rest of the crate serves the binary and user-data to booting machines over plain HTTP.
 //! Machines verify the binary against the digest in their user-data, but the user-data itself is not
@@ -27,7 +27,6 @@ mod server;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 
 use anyhow::Context as _;
 use corediscover_host::hint::WithHint as _;
@@ -36,34 +35,21 @@ pub use self::program::{Program, Snapshot};
 pub use self::programs::Programs;
 #[cfg(any(test, feature = "testing"))]
 pub use self::response::fuzz_range;
-pub use self::server::{Bound, bind, bind_full, bind_with, run};
+pub use self::server::{Bound, bind, run};
 use crate::model::binary::{Binary, Download};
 use crate::model::draft::Draft;
 use crate::model::etcd::Url;
-use crate::model::full::FullDraft;
-use crate::model::served::{BINARY_PATH, Document, documents, index_with};
+use crate::model::served::{BINARY_PATH, Document, documents, index};
 
-/// Settings of the server.
+/// The content that the server offers.
 #[derive(Debug, Clone)]
-pub struct Settings {
-    /// The address to listen on.
-    pub listen: SocketAddr,
+pub struct Site {
     /// The URL at which machines reach this server, without a trailing slash. If `None`, it is derived from
     /// the address that each machine connects to.
     pub url: Option<String>,
-    /// Path of the binary.
-    pub program: PathBuf,
     /// The cluster's settings.
     pub draft: Draft,
     /// Whether the user-data has comments that explain its lines.
-    pub explained: bool,
-}
-
-/// The content that the server offers. The fields have the same meaning as in [`Settings`].
-#[derive(Debug, Clone)]
-pub struct Site {
-    pub url: Option<String>,
-    pub draft: FullDraft,
     pub explained: bool,
 }
 
@@ -100,7 +86,7 @@ impl Site {
             Binary::PerArchitecture(downloads)
         };
         let documents = documents(&self.draft, &binary, self.explained)?;
-        let index = index_with(base, &documents, &digest, &digests, self.draft.base.node.unwrap_or_default());
+        let index = index(base, &documents, &digest, &digests, self.draft.node.unwrap_or_default());
         Ok(Pages { documents, index })
     }
 

@@ -258,7 +258,7 @@ mod tests {
         let peers = ["10.0.0.1", "10.0.0.2", "10.0.0.3"].map(|peer| peer.parse().unwrap());
         let draft = Draft { join: peers.to_vec(), fleet: Some(true), ..Draft::default() };
         let program = Programs::open(file.path().to_owned()).unwrap();
-        let site = Site { url: None, draft: draft.into(), explained: false };
+        let site = Site { url: None, draft, explained: false };
         for (path, status, part) in [
             ("/cloud-config", StatusCode::NOT_FOUND, "cannot be written in this format: fleet needs etcd"),
             ("/no/such", StatusCode::NOT_FOUND, "no such path"),

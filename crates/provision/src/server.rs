@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::response::respond;
-use super::{Programs, Settings, Site};
+use super::{Programs, Site};
 use crate::model::format::Format;
 use crate::model::served::missing_binary;
 
@@ -55,35 +55,16 @@ impl Bound {
     }
 }
 
-/// Reads the binary, generates all documents once to validate them, and binds the address.
+/// Generates all documents once to validate them, and binds the address.
 ///
 /// # Errors
 /// If the binary or the documents cannot be served, or the address is in use.
-pub async fn bind(settings: Settings) -> anyhow::Result<Bound> {
-    let programs =
-        Programs::open(settings.program.clone()).hint("choose the file to serve with --program")?;
-    bind_with(settings, programs).await
-}
-
-/// Like [`bind`], but serves `programs` instead of the single file in `settings`.
-///
-/// # Errors
-/// Same as [`bind`].
-pub async fn bind_with(settings: Settings, programs: Programs) -> anyhow::Result<Bound> {
-    let Settings { listen, url, draft, explained, .. } = settings;
-    bind_full(listen, Site { url, draft: draft.into(), explained }, programs).await
-}
-
-/// Like [`bind_with`], with all settings of a cluster.
-///
-/// # Errors
-/// Same as [`bind`].
-pub async fn bind_full(listen: SocketAddr, site: Site, programs: Programs) -> anyhow::Result<Bound> {
+pub async fn bind(listen: SocketAddr, site: Site, programs: Programs) -> anyhow::Result<Bound> {
     // All served formats consist of units, so one check covers them.
     site.draft.network.check(Format::Units).hint("see `corediscover serve-provision --help`")?;
     site.draft
         .acme
-        .check(site.draft.base.proxy == Some(true))
+        .check(site.draft.proxy == Some(true))
         .hint("see `corediscover serve-provision --help`")?;
     let pages = site.pages(&site.base(listen), &programs)?;
     if let Some(error) = pages.documents.first().and_then(|document| document.text.as_ref().err())
@@ -101,7 +82,7 @@ pub async fn bind_full(listen: SocketAddr, site: Site, programs: Programs) -> an
         .with_context(|| format!("cannot listen on {listen}"))
         .hint("choose another address or port with --listen; `ss -lntp` shows which program uses this one")?;
     // If the settings name their own source, the user-data does not refer to the served binaries.
-    if site.draft.base.binary.is_none() {
+    if site.draft.binary.is_none() {
         log_architectures(&programs);
     }
     Ok(Bound { listener, site: Arc::new(site), programs: Arc::new(programs) })
@@ -245,7 +226,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let listen = listener.local_addr().unwrap();
         let program = Arc::new(Programs::open(file.path().to_owned()).unwrap());
-        let site = Site { url: None, draft: Draft::default().into(), explained: false };
+        let site = Site { url: None, draft: Draft::default(), explained: false };
         let mut client = TcpStream::connect(listen).await.unwrap();
         let (stream, peer) = listener.accept().await.unwrap();
         client.write_all(b"GET /corediscover HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();

@@ -147,7 +147,7 @@ impl Connection {
         self.pump(&mut channel, Input::streamed(header, input), None, is_cancelled, sink)
     }
 
-    /// Starts the [runner](crate::runner) with these words. If that fails, as with an earlier release, the connection has none.
+    /// Starts the [runner](crate::runner) with these words. If that fails, as on a machine without the binary, the connection has none.
     pub fn start_runner(&self, words: &[&str]) {
         let _paused = self.keepalive.pause();
         if let Ok(channel) = self.start(&command_line(words)) {

@@ -24,11 +24,7 @@ pub fn request(
 
 /// Has a server replaced before anything else on its machine changes. Fails if the cluster cannot spare the server.
 pub(crate) fn prepare(client: &Client, explain: ExplainError) -> anyhow::Result<()> {
-    match block_on(async { Ok(client.prepare_leave().await) })? {
-        // An agent of an earlier release is replaced only while it leaves.
-        Err(ClientError::Status { code: 404, .. }) => Ok(()),
-        result => explain_refusal(result, explain),
-    }
+    explain_refusal(block_on(async { Ok(client.prepare_leave().await) })?, explain)
 }
 
 fn explain_refusal<T>(result: Result<T, ClientError>, explain: ExplainError) -> anyhow::Result<T> {

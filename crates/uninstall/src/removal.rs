@@ -12,8 +12,7 @@ use corediscover_host::hint::WithHint as _;
 use corediscover_provision::model::binary::{BINARY_PATH, LINK_PATH};
 use corediscover_provision::model::in_force::{DROP_IN, FILE, NEW_FILE, READING_UNITS};
 use corediscover_provision::model::proxy::ONLY_ROUTES_DROP_IN;
-use corediscover_provision::model::units::KNOWN;
-use corediscover_provision::model::upgrade;
+use corediscover_provision::model::units::{KNOWN, UPGRADE_DROP_IN};
 use corediscover_provision::model::wan;
 
 use crate::installation::{CONFIGURATION, DATA, PRIVATE_DATA, PRIVATE_LINKS, UNITS, systemctl};
@@ -81,7 +80,7 @@ fn remove_settings(console: &mut dyn Console) -> anyhow::Result<()> {
     for dir in dirs {
         remove(&dir.join(DROP_IN), console)?;
         remove(&dir.join(wan::DROP_IN), console)?;
-        remove(&dir.join(upgrade::DROP_IN), console)?;
+        remove(&dir.join(UPGRADE_DROP_IN), console)?;
         remove(&dir.join(ONLY_ROUTES_DROP_IN), console)?;
         remove(&dir.join(REBOOTS_DROP_IN), console)?;
         // This fails if the directory still contains the user's files, which are kept.

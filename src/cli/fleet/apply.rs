@@ -6,7 +6,8 @@ use corediscover_fleet::commands::apply::{self, Options};
 use corediscover_fleet::commands::machines::{MachineOptions, parse_duration};
 use corediscover_host::console::Usage;
 use corediscover_host::hint::fault;
-use corediscover_provision::model::full::FullDraft;
+use corediscover_provision::model::draft::Draft;
+use corediscover_provision::model::in_force::only_at_setup;
 use corediscover_provision::model::spec_file;
 
 use crate::cli::Output;
@@ -38,10 +39,12 @@ pub(super) struct Args {
 
 pub(super) fn run(machines: &MachineOptions, args: Args, output: &mut Output) -> anyhow::Result<u8> {
     let wait = parse_duration("--wait", &args.wait, "invalid value of --wait")?;
-    let FullDraft { base, acme, .. } = given(&args, output)?;
-    let acme = args.acme.over(acme)?;
-    let has_settings =
-        base.domain.is_some() || base.dns_port.is_some() || !base.client.is_empty() || base.secure.is_some();
+    let draft = given(&args, output)?;
+    let acme = args.acme.over(draft.acme.clone())?;
+    let has_settings = draft.domain.is_some()
+        || draft.dns_port.is_some()
+        || !draft.client.is_empty()
+        || draft.secure.is_some();
     if !has_settings && acme.is_empty() {
         let advice =
             "pass a spec file that sets `domain`, `dns_port` or `client` with -f, or use --set dns-port=53";
@@ -49,7 +52,7 @@ pub(super) fn run(machines: &MachineOptions, args: Args, output: &mut Output) ->
     }
     let options = Options {
         hosts: args.hosts,
-        settings: has_settings.then_some(base),
+        settings: has_settings.then_some(draft),
         acme,
         dry_run: args.dry_run,
         wait,
@@ -58,15 +61,15 @@ pub(super) fn run(machines: &MachineOptions, args: Args, output: &mut Output) ->
 }
 
 /// Merges the settings from the spec file and `--set`.
-fn given(args: &Args, output: &mut Output) -> anyhow::Result<FullDraft> {
-    let mut flags = FullDraft::default();
+fn given(args: &Args, output: &mut Output) -> anyhow::Result<Draft> {
+    let mut flags = Draft::default();
     for text in &args.set {
         let mut one = spec_file::read_one(text)
             .map_err(|reason| {
                 fault(format!("--set {text}: {reason}"), "see `corediscover fleet apply --help`")
             })
             .map_err(|error| error.context(Usage("invalid value of --set")))?;
-        if let Some(name) = one.only_at_setup().first() {
+        if let Some(name) = only_at_setup(&one).first() {
             let advice = match *name {
                 "servers" => "run `corediscover operator servers set N` instead",
                 "secure" => "run `corediscover fleet secure` instead, with --undo to turn secure mode off",
@@ -84,7 +87,7 @@ fn given(args: &Args, output: &mut Output) -> anyhow::Result<FullDraft> {
     }
     let file = args.spec_file.as_deref().map(read_spec_file).transpose()?.unwrap_or_default();
     // `secure` is not skipped: a machine whose setting differs is rejected.
-    let mut unused = file.only_at_setup();
+    let mut unused = only_at_setup(&file);
     unused.retain(|name| *name != "secure");
     if !unused.is_empty() {
         output.note(&format!(

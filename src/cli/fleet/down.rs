@@ -31,7 +31,7 @@ pub(super) struct Args {
     /// First move pinned units and units with local volumes to other machines, together with their data.
     #[arg(long, conflicts_with = "force")]
     move_data: bool,
-    /// corediscover binary to run on machines of its architecture that have no binary with `uninstall`; repeat
+    /// corediscover binary to run on machines of its architecture that have no working binary; repeat
     /// it for each architecture. By default this binary is used.
     #[arg(long, value_name = "FILE")]
     binary: Vec<PathBuf>,

@@ -27,12 +27,11 @@ use corediscover_provision::model::endpoint::TlsFiles;
 use corediscover_provision::model::etcd::Etcd;
 use corediscover_provision::model::explain::explain;
 use corediscover_provision::model::format::Format;
-use corediscover_provision::model::full::FullSpec;
 use corediscover_provision::model::ignition::{Version, ignition};
 use corediscover_provision::model::lint::{self, Finding, Language, Rule};
 use corediscover_provision::model::spec::NodeSource;
-use corediscover_provision::model::spec_file::read_full;
-use corediscover_provision::model::units::{Manager, full_unit_files, unit_files};
+use corediscover_provision::model::spec_file::read;
+use corediscover_provision::model::units::{Manager, unit_files};
 use proptest::prelude::*;
 
 use crate::support::{binary, corediscover};
@@ -65,7 +64,7 @@ fn succeeded(output: Output) -> String {
 }
 
 /// Specs that together use every option.
-fn specs() -> Vec<FullSpec> {
+fn specs() -> Vec<Spec> {
     let digest = "0123456789abcdef".repeat(8);
     let long_url = format!("https://a.example/{}", "%20".repeat(200));
     let binaries = [
@@ -119,8 +118,9 @@ fn specs() -> Vec<FullSpec> {
         client: vec!["127.0.0.1".parse().unwrap(), "172.17.0.1".parse().unwrap()],
         ..Spec::default()
     });
-    let network = read_full(network::SPEC).unwrap().into_spec(Format::Units).unwrap();
-    specs.into_iter().map(FullSpec::from).chain([network]).collect()
+    let network = read(network::SPEC).unwrap().into_spec(Format::Units).unwrap();
+    specs.push(network);
+    specs
 }
 
 /// Compares `text` with a committed file. With `UPDATE_EXPECT=1`, updates the file instead.
@@ -157,10 +157,10 @@ fn every_output_passes_lint_and_is_deterministic() {
             }
         }
         for format in Format::ALL {
-            assert_eq!(format.full_files(&spec).unwrap(), format.full_files(&spec).unwrap());
+            assert_eq!(format.files(&spec).unwrap(), format.files(&spec).unwrap());
         }
         for manager in [Manager::Systemd, Manager::Fleet] {
-            for file in full_unit_files(&spec, manager).unwrap() {
+            for file in unit_files(&spec, manager).unwrap() {
                 assert_eq!(lint::unit(&file.text), [], "{spec:?}\n{}", file.text);
                 assert_eq!(lint::unit(&explain(&file.text)), [], "{spec:?}\n{}", file.text);
             }
@@ -176,12 +176,12 @@ fn cloud_config_contains_the_same_units_as_the_units_command() {
         let text = text.replace("$private_ipv4", "10.0.0.1").replace("$public_ipv4", "192.0.2.1");
         let read: serde_json::Value = serde_saphyr::from_str(&text).unwrap();
         let units = read["coreos"]["units"].as_array().unwrap();
-        for file in full_unit_files(&spec, Manager::Systemd).unwrap() {
+        for file in unit_files(&spec, Manager::Systemd).unwrap() {
             let unit = units.iter().find(|unit| unit["name"] == file.name).unwrap();
             assert_eq!(unit["content"], file.text);
         }
         if let Some(etcd2) = read["coreos"].get("etcd2") {
-            let address = if spec.base.address == AddressSource::Public { "192.0.2.1" } else { "10.0.0.1" };
+            let address = if spec.address == AddressSource::Public { "192.0.2.1" } else { "10.0.0.1" };
             assert_eq!(etcd2["advertise_client_urls"], format!("http://{address}:2379"));
             let checks = units.iter().find(|unit| unit["name"] == "etcd2.service").unwrap();
             let checks = checks["drop_ins"][0]["content"].as_str().unwrap();
@@ -197,7 +197,7 @@ fn systemd_accepts_every_unit_without_warnings() {
         let dir = tempfile::tempdir().unwrap();
         let mut verify = Command::new("systemd-analyze");
         verify.args(["verify", "--man=no"]).env("SYSTEMD_LOG_LEVEL", "info");
-        for file in full_unit_files(spec, manager).unwrap() {
+        for file in unit_files(spec, manager).unwrap() {
             // The test machine has no /opt/bin/corediscover.
             let text = if number % 2 == 0 { file.text } else { explain(&file.text) };
             let text = text.replace("/opt/bin/corediscover ", &format!("{} ", binary().display()));
@@ -257,8 +257,7 @@ fn unit_text(spec: &Spec, name: &str) -> String {
 
 #[test]
 fn the_etcd_unit_fails_without_an_address() {
-    let read: serde_json::Value =
-        serde_saphyr::from_str(&cloud_config(&Spec::default().into()).unwrap()).unwrap();
+    let read: serde_json::Value = serde_saphyr::from_str(&cloud_config(&Spec::default()).unwrap()).unwrap();
     let units = read["coreos"]["units"].as_array().unwrap();
     let etcd2 = units.iter().find(|unit| unit["name"] == "etcd2.service").unwrap();
     let checks = etcd2["drop_ins"][0]["content"].as_str().unwrap();
@@ -429,9 +428,9 @@ proptest! {
         cuts in prop::collection::vec((any::<prop::sample::Index>(), argument()), 1..6)
     ) {
         let text = match cuts.len() % 3 {
-            0 => cloud_init(&Spec::default().into()).unwrap(),
-            1 => ignition(&Spec::default().into(), Version::V3_3).unwrap(),
-            _ => cloud_config(&Spec::default().into()).unwrap(),
+            0 => cloud_init(&Spec::default()).unwrap(),
+            1 => ignition(&Spec::default(), Version::V3_3).unwrap(),
+            _ => cloud_config(&Spec::default()).unwrap(),
         };
         let mut text: Vec<char> = text.chars().collect();
         for (at, inserted) in cuts {
@@ -451,6 +450,7 @@ proptest! {
     #[test]
     fn any_argument_survives_the_shell_or_is_rejected(arguments in prop::collection::vec(argument(), 0..6)) {
         let run = DockerRun {
+secure: false,
             spec: "[fd00::1]::[fd00::2]".parse().unwrap(),
             bridge: "172.17.0.1".parse().unwrap(),
             expect: 3,

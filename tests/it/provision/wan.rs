@@ -42,7 +42,7 @@ fn every_format_either_federates_or_closes_the_port() {
 #[test]
 fn wan_settings_survive_printing() {
     let spec = read(SPEC).unwrap().into_spec(Format::Units).unwrap();
-    assert_eq!(read(&print(&spec.clone().into(), Format::Units).unwrap()).unwrap().wan, spec.wan);
+    assert_eq!(read(&print(&spec, Format::Units).unwrap()).unwrap().wan, spec.wan);
 }
 
 #[test]

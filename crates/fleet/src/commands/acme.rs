@@ -15,17 +15,7 @@ use crate::up::LOOK_INTERVAL;
 /// Applies a change, which may be empty, through the first agent that accepts it.
 fn request(fleet: &Fleet, change: &SettingsChange) -> anyhow::Result<Report> {
     let input = serde_json::to_vec(change)?;
-    let text = fleet.on_any(|machine: &Machine| {
-        machine.agent_output(&["acme", "request"], &input).map_err(|error| {
-            if format!("{error:#}").contains("subcommand") {
-                return fault(
-                    "this release has no ACME",
-                    "upgrade the machines with `corediscover fleet up --binary FILE`",
-                );
-            }
-            error
-        })
-    })?;
+    let text = fleet.on_any(|machine: &Machine| machine.agent_output(&["acme", "request"], &input))?;
     serde_json::from_str(&text).context("cannot parse the agent's response")
 }
 

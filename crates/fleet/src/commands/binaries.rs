@@ -8,15 +8,9 @@ use corediscover_base::architecture::Architecture;
 use corediscover_host::bounded;
 use corediscover_host::console::Console;
 use corediscover_host::hint::{WithHint as _, fault};
-use corediscover_provision::model::in_force::VARIABLE;
-use corediscover_provision::model::network::NETWORK;
-use corediscover_provision::model::tokens::TOKENS;
-use corediscover_provision::model::wan;
 
 use crate::Machine;
 
-/// A setting name that is searched for in a binary to detect whether it supports cluster keys.
-const KEY_SETTING: &str = "encrypt_file";
 /// Path of the running binary.
 const OWN_BINARY: &str = "/proc/self/exe";
 
@@ -24,27 +18,11 @@ pub(super) struct Binary {
     content: Vec<u8>,
     /// The argument of `--binary`; `None` for the running binary.
     pub(super) named: Option<PathBuf>,
-    /// Whether it supports the settings file. Release 0.1 does not, and needs all settings in the units.
-    pub(super) reads_file: bool,
-    pub(super) supports_keys: bool,
-    pub(super) supports_secure: bool,
-    pub(super) supports_wan: bool,
 }
 
 impl Binary {
-    fn new(content: Vec<u8>, named: Option<PathBuf>) -> Self {
-        let mentions = |name: &str| content.windows(name.len()).any(|bytes| bytes == name.as_bytes());
-        let (reads_file, supports_keys) = (mentions(VARIABLE), mentions(KEY_SETTING));
-        let (supports_secure, supports_wan) = (mentions(TOKENS), mentions(wan::VARIABLE));
-        Self { content, named, reads_file, supports_keys, supports_secure, supports_wan }
-    }
-
     pub(super) fn content(&self) -> &[u8] {
         &self.content
-    }
-
-    pub(super) fn supports_network(&self) -> bool {
-        self.named.is_none() || self.content.windows(NETWORK.len()).any(|bytes| bytes == NETWORK.as_bytes())
     }
 }
 
@@ -59,7 +37,7 @@ impl Binaries {
             let architecture = Architecture::of_elf(&content)
                 .with_context(|| format!("cannot use {} as the binary", path.display()))
                 .hint("pass a release binary with --binary")?;
-            let earlier = binaries.insert(architecture, Binary::new(content, Some(path.clone())));
+            let earlier = binaries.insert(architecture, Binary { content, named: Some(path.clone()) });
             if let Some(other) = earlier.and_then(|binary| binary.named).filter(|other| other != path) {
                 return Err(fault(
                     format!(
@@ -73,7 +51,7 @@ impl Binaries {
         }
         let own = std::env::consts::ARCH.parse::<Architecture>().ok();
         if let Some(own) = own.filter(|own| !binaries.contains_key(own)) {
-            binaries.insert(own, Binary::new(read(Path::new(OWN_BINARY))?, None));
+            binaries.insert(own, Binary { content: read(Path::new(OWN_BINARY))?, named: None });
         }
         Ok(Self(binaries))
     }

@@ -91,7 +91,7 @@ pub struct SelectedMachines {
 }
 
 impl MachineOptions {
-    /// The jump host. A value with several machines is only a list, as in release 0.3.
+    /// The jump host. A value with several machines is only a list.
     fn tunnel(&self) -> anyhow::Result<Option<Target>> {
         let mut targets = self.tunnel.as_deref().map(Self::read).transpose()?.unwrap_or_default();
         Ok(targets.pop().filter(|_| targets.is_empty()))
@@ -212,13 +212,6 @@ impl MachineOptions {
     /// Like [`Self::command`], but selects `hosts` if the machines were given as positional arguments.
     pub(super) fn command_for(&self, hosts: &[String], words: &[&str]) -> String {
         if hosts.is_empty() { self.command(words) } else { self.with_hosts(hosts).command(words) }
-    }
-
-    /// Builds the command line that runs `fleet up` on this machine alone, with the same login flags. Returns
-    /// `None` for Vagrant machines.
-    pub(super) fn up_alone(&self, target: &Target) -> Option<String> {
-        let login = Self { machines: None, ..self.clone() };
-        (!self.vagrant).then(|| login.command(&["up", &target.spoken()]))
     }
 
     /// Returns the machines given as positional arguments, or else those that the flags select.

@@ -85,7 +85,6 @@ fn overview(cluster: &Value, instances: &[Instance]) -> Result<String, std::fmt:
     for line in lines("servers").into_iter().chain(lines("advice")) {
         writeln!(text, "{line}")?;
     }
-    // Older releases report no mode.
     if let Some(mode) = cluster["security"].as_str() {
         writeln!(text, "Security mode: {mode}")?;
     }

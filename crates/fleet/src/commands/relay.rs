@@ -37,7 +37,7 @@ impl Transport for SshRelay<'_> {
         result
     }
 
-    /// The runner and the blocking query came with the same release.
+    /// Without a runner, each change of a busy table would cost an SSH session, so polling is cheaper.
     fn can_block(&self) -> bool {
         self.machines.get(self.last.get()).is_some_and(|machine| machine.connection.has_runner())
     }

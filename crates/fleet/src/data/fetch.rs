@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use corediscover_catalog::volume_backups::part_name;
-use corediscover_host::hint::{causes, fault};
+use corediscover_host::hint::fault;
 use corediscover_scheduler::model::unit_data::Store;
 use corediscover_volumes::fetch::{Observer, Source};
 use corediscover_volumes::inherited::Inheritance;
@@ -20,7 +20,7 @@ use super::archive::DATA;
 use super::engine::{self, Labels};
 use super::location::Location;
 use super::remote::{call, stream};
-use super::request::{INVALID_REQUEST, Request};
+use super::request::Request;
 use super::staging::{self, PrivateDirectory, Staging};
 use super::tree::{self, STAGING_PREFIX};
 use crate::Machine;
@@ -72,10 +72,7 @@ impl Machine {
 
     /// The directories above the stores that a fetch would create. On another machine, each may have been a disk.
     pub fn missing_parents(&self, stores: &[Store]) -> Result<BTreeSet<PathBuf>> {
-        match call(self, &Request::MissingParents { stores: stores.to_vec() }, &|| false) {
-            Err(error) if causes(&error).contains(INVALID_REQUEST) => Ok(BTreeSet::new()),
-            result => result,
-        }
+        call(self, &Request::MissingParents { stores: stores.to_vec() }, &|| false)
     }
 
     /// Whether this machine has reported all backups that it holds for the cluster's predecessors.

@@ -5,6 +5,7 @@ use std::sync::OnceLock;
 
 use anyhow::{Context as _, Result, ensure};
 use corediscover_base::shell::command_line;
+use corediscover_host::console::EXIT_USAGE;
 use corediscover_host::hint::{causes, fault};
 use corediscover_ssh::{Lost, Stream};
 use serde::de::DeserializeOwned;
@@ -69,12 +70,11 @@ pub(super) fn stream(
             }
         })
         .with_context(|| format!("the request to {name} did not finish"))?;
+    if code == i32::from(EXIT_USAGE) {
+        machine.check_release(machine.program())?;
+    }
     match refusal(&String::from_utf8_lossy(&errors)) {
         _ if code == 0 => Ok(()),
-        (error, _) if error.contains("unrecognized subcommand") => Err(fault(
-            format!("the binary on {name} is too old to move data"),
-            "upgrade it with `corediscover fleet up --binary FILE`",
-        )),
         ("", advice) => Err(fault(format!("{name}: `{command}` exited with status {code}"), advice)),
         (error, advice) => Err(fault(format!("{name}: {error}"), advice)),
     }

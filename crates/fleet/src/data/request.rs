@@ -7,9 +7,6 @@ use serde::{Deserialize, Serialize};
 use super::facts::Facts;
 use super::fetch::Fetch;
 
-/// The error of a machine whose release does not know a request.
-pub(super) const INVALID_REQUEST: &str = "the request is invalid";
-
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) enum Request {

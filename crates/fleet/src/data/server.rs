@@ -15,7 +15,7 @@ use corediscover_scheduler::model::unit_data::Store;
 use serde_json::{Value, json};
 
 use super::location::{Location, describe};
-use super::request::{INVALID_REQUEST, Request};
+use super::request::Request;
 use super::staging::{self, Staging};
 use super::upload;
 use super::{activation, archive, engine, facts, fetch, tree, users};
@@ -30,7 +30,7 @@ pub fn serve() -> Result<()> {
     let mut line = String::new();
     BufReader::with_capacity(1, (&input).take(REQUEST_BYTES_MAX)).read_line(&mut line)?;
     let request: Request = serde_json::from_str(&line)
-        .context(INVALID_REQUEST)
+        .context("the request is invalid")
         .hint("use the same version of corediscover on the workstation and on the machines")?;
     if request.is_read_only() {
         std::thread::Builder::new().spawn(exit_when_input_ends).context("cannot start a thread")?;

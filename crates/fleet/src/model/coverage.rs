@@ -32,9 +32,9 @@ impl Coverage {
     pub fn of(reports: &[(String, Value)], clocks: &[(String, Clock)], failed: &[String]) -> Self {
         let mut coverage = Self::default();
         for (machine, report) in reports {
-            for skip in
-                Vec::<Skip>::deserialize(&report["skipped"]).unwrap_or_else(|_| of_old_release(report))
-            {
+            let unreadable =
+                |_| vec![Reason::Failure.skip("all", "the report has no list of skipped checks")];
+            for skip in Vec::<Skip>::deserialize(&report["skipped"]).unwrap_or_else(unreadable) {
                 coverage.add(machine, skip);
             }
             coverage.open.insert(machine.clone(), Vec::deserialize(&report["open"]).unwrap_or_default());
@@ -86,19 +86,6 @@ impl Coverage {
     }
 }
 
-/// Older releases lack the security checks, and do not distinguish skipped checks from those that do not apply.
-fn of_old_release(report: &Value) -> Vec<Skip> {
-    let mut skipped =
-        vec![Reason::OldRelease.skip("security", "this release checks neither tokens nor certificates")];
-    for check in report["checks"].as_array().into_iter().flatten() {
-        let details = check["not_checked"].as_array().into_iter().flatten().filter_map(Value::as_str);
-        skipped.extend(
-            details.map(|detail| Reason::OldRelease.skip(check["name"].as_str().unwrap_or_default(), detail)),
-        );
-    }
-    skipped
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -106,18 +93,17 @@ mod tests {
     use super::Coverage;
 
     #[test]
-    fn counts_skips_of_older_newer_and_unreachable_machines() {
+    fn counts_skips_of_newer_and_unreachable_machines() {
         let newer = json!({"skipped": [{"check": "c", "detail": "d", "reason": "a new reason", "fix": "f", "more": 1}]});
-        let older = json!({"checks": [{"name": "cluster", "not_checked": ["403"]}]});
-        let reports = [("a", json!({"skipped": []})), ("b", newer), ("c", older)]
-            .map(|(name, one)| (name.to_owned(), one));
+        let reports = [("a", json!({"skipped": []})), ("b", newer)].map(|(name, one)| (name.to_owned(), one));
         assert!(Coverage::of(&reports[..1], &[], &[]).is_complete());
         let coverage = Coverage::of(&reports, &[], &["d".to_owned()]);
-        assert!(coverage.skipped_text().contains("not checked: c: cluster: 403\n"));
+        assert!(coverage.skipped_text().contains("not checked: b: c: d\n"));
+        assert!(!Coverage::of(&[("c".to_owned(), json!({}))], &[], &[]).is_complete());
         assert_eq!(
             coverage.summary(&[]),
-            "0 errors, 0 warnings, 4 checks skipped: `doctor` could not be run (skipped on d); a new reason \
-             (skipped on b); an older release is running (skipped on c)"
+            "0 errors, 0 warnings, 2 checks skipped: `doctor` could not be run (skipped on d); a new reason \
+             (skipped on b)"
         );
     }
 }

@@ -19,6 +19,7 @@ mod probe;
 pub(crate) mod proof;
 pub mod purge;
 pub(crate) mod rebuild;
+pub mod release;
 pub mod schedule;
 pub mod securing;
 pub mod settings;

@@ -34,7 +34,7 @@ impl Observation {
     }
 }
 
-/// The output of `resolved status --json`. Earlier releases lack some fields.
+/// The output of `resolved status --json`.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct ResolverStatus {

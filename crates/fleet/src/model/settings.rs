@@ -213,10 +213,10 @@ mod tests {
             let state = State::read(&machine(&format!("{spec}dns_port: 8601\n"), "", "")).unwrap();
             assert_eq!(state.named_by_id, spec.contains("node"));
             assert_eq!((state.program.as_str(), state.has_file), ("/opt/bin/corediscover", false));
-            let new = state.changed(&read_one("dns-port=8602").unwrap().base).unwrap().unwrap();
+            let new = state.changed(&read_one("dns-port=8602").unwrap()).unwrap().unwrap();
             assert_eq!(state.difference(&new), ["dns_port: 8601 -> 8602"]);
             assert_eq!(state.way_back(&new), "--set dns_port=8601");
-            assert_eq!(state.changed(&read_one("client=127.0.0.1").unwrap().base), Ok(None));
+            assert_eq!(state.changed(&read_one("client=127.0.0.1").unwrap()), Ok(None));
             // On the next run, the settings come from the file rather than from the units.
             let again = State::read(&machine(spec, &drop_in(), &new.text())).unwrap();
             assert_eq!((again.now.pairs(), again.has_file), (new.pairs(), true));
@@ -228,7 +228,7 @@ mod tests {
         let mut state = State::read(&machine("", "", "")).unwrap();
         state.running.push(PROXY.to_owned());
         let followers = |set: &str| {
-            let new = state.now.clone().under(&read_one(set).unwrap().base);
+            let new = state.now.clone().under(&read_one(set).unwrap());
             state.followers(&new).map(|units| units.join(" "))
         };
         assert_eq!(followers("dns-port=8601"), [RESOLVED, ""]);
@@ -254,7 +254,7 @@ mod tests {
         let bridge = read("dns_port: 53\nclient: 127.0.0.1,172.17.0.1\n").unwrap();
         assert_eq!(state.changed(&bridge), Err(Refusal::Containers));
         let old = State { systemd: Some(241), ..state };
-        assert!(matches!(old.changed(&read_one("dns-port=8601").unwrap().base), Err(Refusal::Port(_))));
+        assert!(matches!(old.changed(&read_one("dns-port=8601").unwrap()), Err(Refusal::Port(_))));
         let without_resolver = State { running: Vec::new(), ..old };
         assert!(without_resolver.changed(&bridge).is_ok_and(|new| new.is_some()));
         assert_eq!(without_resolver.changed(&Draft::default()), Ok(None));

@@ -110,7 +110,6 @@ fn the_installation_is_read() {
     let installation = securing::Installation::read(&run_with_noise(securing::SCRIPT, ""));
     assert!(installation.passes_tokens && installation.template_needs_token);
     assert_eq!(installation.systemd, Some(252));
-    assert_eq!(installation.old_units, [TEMPLATE]);
     assert_eq!(installation.settings_with(true).unwrap(), "dns_port: 8601\nsecure: true\n");
 }
 

@@ -13,7 +13,6 @@ pub struct AcmeOptions {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum AcmeOptionsError {
     #[error("ACME is off, so its settings would have no effect: add --acme-domain")]
     NoDomain,

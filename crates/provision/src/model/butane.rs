@@ -5,10 +5,10 @@ use std::str::FromStr;
 
 use serde::Serialize;
 
-use super::full::FullSpec;
 use super::ignition::{MODE_PROGRAM, units_after_fetch};
 use super::key_file::KeyFile;
 use super::render::{RenderError, indented, render};
+use super::spec::Spec;
 use super::spec::SpecError;
 use super::system::System;
 
@@ -88,8 +88,7 @@ struct UnitValues {
 ///
 /// # Errors
 /// Only if a built-in template is broken.
-pub fn butane(full: &FullSpec, variant: Variant) -> Result<String, RenderError> {
-    let spec = &full.base;
+pub fn butane(spec: &Spec, variant: Variant) -> Result<String, RenderError> {
     let (name, version) = variant.words();
     let file = spec.binary.only_download().map(|(url, sha512)| FileValues {
         path: spec.binary_path(),
@@ -105,7 +104,7 @@ pub fn butane(full: &FullSpec, variant: Variant) -> Result<String, RenderError> 
             servers: spec.servers.count(),
             key: KeyFile::of(spec),
             file,
-            units: units_after_fetch(full)?
+            units: units_after_fetch(spec)?
                 .into_iter()
                 .map(|unit| UnitValues { name: unit.name, contents: indented(&unit.text, CONTENT_INDENT) })
                 .collect(),

@@ -5,11 +5,10 @@
 use serde::Serialize;
 
 use super::etcd::{DISCOVERY_PLACEHOLDER, Etcd, MachineFile, Tls};
-use super::full::FullSpec;
 use super::key_file::KeyFile;
 use super::render::{RenderError, indented, render};
 use super::spec::Spec;
-use super::units::{INSTALL, Manager, full_unit_files};
+use super::units::{INSTALL, Manager, unit_files};
 
 /// Indentation of a unit's text, which is under `content:` in `coreos.units`.
 const CONTENT_INDENT: usize = 8;
@@ -72,8 +71,7 @@ struct ChecksValues {
 ///
 /// # Errors
 /// Only if a built-in template is broken.
-pub fn cloud_config(full: &FullSpec) -> Result<String, RenderError> {
-    let spec = &full.base;
+pub fn cloud_config(spec: &Spec) -> Result<String, RenderError> {
     let discovery = match &spec.etcd {
         Etcd::Local { discovery: Some(url) } => Some(url.to_string()),
         Etcd::Local { discovery: None } => Some(DISCOVERY_PLACEHOLDER.to_owned()),
@@ -90,7 +88,7 @@ pub fn cloud_config(full: &FullSpec) -> Result<String, RenderError> {
     if spec.fleet {
         units.push(plain("fleet.service"));
     }
-    for file in full_unit_files(full, Manager::Systemd)? {
+    for file in unit_files(spec, Manager::Systemd)? {
         units.push(UnitValues {
             // The agent's unit starts the install unit and waits for it.
             start: file.name != INSTALL,
@@ -140,7 +138,7 @@ mod tests {
             address: AddressSource::Public,
             ..Spec::default()
         };
-        let text = cloud_config(&spec.clone().into()).unwrap();
+        let text = cloud_config(&spec).unwrap();
         assert!(text.starts_with("#cloud-config\n"));
         assert!(text.contains("    discovery: \"https://discovery.example/1\"\n"), "{text}");
         assert!(text.contains("\"http://$public_ipv4:2379\"") && !text.contains("$private_ipv4"), "{text}");
@@ -149,7 +147,7 @@ mod tests {
 
     #[test]
     fn missing_discovery_url_leaves_a_placeholder_that_blocks_etcd2() {
-        let text = cloud_config(&Spec::default().into()).unwrap();
+        let text = cloud_config(&Spec::default()).unwrap();
         assert!(text.contains("# BEFORE THE FIRST BOOT: replace <token>"), "{text}");
         assert!(text.contains("*\"<token>\") echo"), "{text}");
     }
@@ -166,7 +164,7 @@ mod tests {
             ..Draft::default()
         };
         let with_fleet = Draft { fleet: Some(true), ..draft.clone() }.into_spec(Format::CloudConfig).unwrap();
-        let fleet = cloud_config(&with_fleet.clone().into()).unwrap();
+        let fleet = cloud_config(&with_fleet).unwrap();
         assert!(
             fleet.contains(
                 "    etcd_cafile: \"/etc/etcd/ca.pem\"\n    etcd_certfile: \"/etc/etcd/cert.pem\"\n"
@@ -175,7 +173,7 @@ mod tests {
         );
         assert!(fleet.contains("    etcd_keyfile: \"/etc/etcd/key.pem\"\n"), "{fleet}");
         let spec = draft.into_spec(Format::CloudConfig).unwrap();
-        let text = cloud_config(&spec.clone().into()).unwrap();
+        let text = cloud_config(&spec).unwrap();
         assert!(!text.contains("  etcd2:") && !text.contains("fleet.service"), "{text}");
         assert!(!text.contains("\"etcd2.service\""), "{text}");
         assert!(text.contains("--etcd https://10.0.0.9:2379,https://10.0.0.8:2379 \\\n"), "{text}");

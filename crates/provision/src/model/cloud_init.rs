@@ -7,11 +7,11 @@ use corediscover_resolver::model::{KEEP_SERVERS, PACKAGES as PACKAGES_RESOLVER};
 use serde::Serialize;
 
 use super::binary::{Binary, link_line};
-use super::full::FullSpec;
 use super::key_file::KeyFile;
 use super::network::KERNEL_HAS_WIREGUARD;
 use super::render::{RenderError, indented, render};
-use super::units::{INSTALL, Manager, RESOLVED, UnitFile, full_unit_files};
+use super::spec::Spec;
+use super::units::{INSTALL, Manager, RESOLVED, UnitFile, unit_files};
 
 /// The unit that installs missing packages. Only cloud-init machines have it, because it needs apt.
 pub(super) const PACKAGES: &str = "corediscover-packages.service";
@@ -66,8 +66,7 @@ struct PackagesValues {
 }
 
 /// Generates `corediscover-packages.service`.
-fn packages_unit(full: &FullSpec) -> Result<UnitFile, RenderError> {
-    let spec = &full.base;
+fn packages_unit(spec: &Spec) -> Result<UnitFile, RenderError> {
     let need =
         |program, packages| RequiredProgram { program, old_name: None, packages, before: None, unless: None };
     let mut needs = match spec.binary {
@@ -79,7 +78,7 @@ fn packages_unit(full: &FullSpec) -> Result<UnitFile, RenderError> {
     if spec.proxy {
         needs.push(need("haproxy", "haproxy"));
     }
-    if full.network.is_enabled() {
+    if spec.network.is_enabled() {
         let wireguard = RequiredProgram {
             old_name: Some("wireguard"),
             unless: Some(KERNEL_HAS_WIREGUARD),
@@ -107,10 +106,9 @@ fn packages_unit(full: &FullSpec) -> Result<UnitFile, RenderError> {
 ///
 /// # Errors
 /// Only if a built-in template is broken.
-pub fn cloud_init(full: &FullSpec) -> Result<String, RenderError> {
-    let spec = &full.base;
-    let mut files = vec![packages_unit(full)?];
-    files.extend(full_unit_files(full, Manager::Systemd)?);
+pub fn cloud_init(spec: &Spec) -> Result<String, RenderError> {
+    let mut files = vec![packages_unit(spec)?];
+    files.extend(unit_files(spec, Manager::Systemd)?);
     render(
         "cloud-init",
         &Values {
@@ -139,7 +137,7 @@ mod tests {
 
     #[test]
     fn units_are_written_enabled_and_started_without_waiting() {
-        let text = cloud_init(&Spec::default().into()).unwrap();
+        let text = cloud_init(&Spec::default()).unwrap();
         let read: serde_json::Value = serde_saphyr::from_str(&text).unwrap();
         assert_eq!(read["write_files"].as_array().unwrap().len(), 5);
         let commands = read["runcmd"].as_array().unwrap();
@@ -149,15 +147,12 @@ mod tests {
         assert!(!text.contains("curl"), "nothing should be downloaded: {text}");
         assert!(commands[0].as_str().unwrap().contains("ln -sf /opt/bin/corediscover "), "{text}");
         let installed = Spec { binary: "path=/usr/bin/corediscover".parse().unwrap(), ..Spec::default() };
-        assert!(
-            !cloud_init(&installed.clone().into()).unwrap().contains("ln -sf"),
-            "the binary is already on the PATH"
-        );
+        assert!(!cloud_init(&installed).unwrap().contains("ln -sf"), "the binary is already on the PATH");
     }
 
     #[test]
     fn a_missing_resolver_is_installed_and_then_configured() {
-        let text = cloud_init(&Spec::default().into()).unwrap();
+        let text = cloud_init(&Spec::default()).unwrap();
         let line = "command -v resolvectl >/dev/null || {";
         let line = text.lines().find(|found| found.contains(line)).unwrap();
         let (kept, asked_for) = line.split_once("resolved.conf.d/50-kept.conf; fi ); ").unwrap();
@@ -178,7 +173,7 @@ mod tests {
 
     #[test]
     fn proxy_installs_haproxy() {
-        let text = cloud_init(&Spec { proxy: true, ..Spec::default() }.into()).unwrap();
+        let text = cloud_init(&Spec { proxy: true, ..Spec::default() }).unwrap();
         assert!(
             text.contains("command -v haproxy >/dev/null || { missing=\"$$missing haproxy\"; }; "),
             "{text}"
@@ -189,7 +184,7 @@ mod tests {
     #[test]
     fn downloading_the_binary_installs_curl() {
         let binary = format!("url=https://a.example/c,sha512={}", "0".repeat(128)).parse().unwrap();
-        let text = cloud_init(&Spec { binary, ..Spec::default() }.into()).unwrap();
+        let text = cloud_init(&Spec { binary, ..Spec::default() }).unwrap();
         assert!(text.contains("command -v curl"), "{text}");
         let read: serde_json::Value = serde_saphyr::from_str(&text).unwrap();
         assert_eq!(read["write_files"].as_array().unwrap().len(), 6);

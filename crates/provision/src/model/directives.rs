@@ -82,7 +82,6 @@ mod tests {
     use crate::model::draft::Draft;
     use crate::model::etcd::TlsFiles;
     use crate::model::format::Format;
-    use crate::model::full::FullDraft;
     use crate::model::system::Systemd;
     use crate::model::units::{Manager, packaged_unit_files, unit_files};
     use crate::model::{network, reboot, template};
@@ -247,10 +246,10 @@ mod tests {
                     // Containers always take the binary from their image and do not include HAProxy.
                     let binary = draft.binary.clone().filter(|_| format != Format::Compose);
                     let proxy = draft.proxy.filter(|_| format != Format::Compose);
-                    let mut draft = FullDraft::from(Draft { proxy, binary, systemd, ..draft });
+                    let mut draft = Draft { proxy, binary, systemd, ..draft };
                     draft.network.enabled = Some(format != Format::Compose);
                     let spec = draft.into_spec(format).unwrap();
-                    for file in format.full_files(&spec).unwrap() {
+                    for file in format.files(&spec).unwrap() {
                         works_since(&format!("{format:?} {}", file.path), &file.text, version);
                     }
                 }
@@ -262,7 +261,7 @@ mod tests {
     fn fleet_and_packaged_units_use_only_supported_directives() {
         for draft in drafts() {
             let spec = draft.into_spec(Format::Units).unwrap();
-            let network = network::unit_file(&spec.clone().into(), Manager::Fleet).unwrap();
+            let network = network::unit_file(&spec, Manager::Fleet).unwrap();
             let others =
                 [reboot::unit_file, template::unit_file].map(|make| make(&spec, Manager::Fleet).unwrap());
             for file in unit_files(&spec, Manager::Fleet).unwrap().into_iter().chain(others).chain([network])

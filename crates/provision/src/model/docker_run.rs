@@ -188,24 +188,11 @@ pub struct DockerRun {
     pub hostname: Option<String>,
     /// Extra arguments for `docker run`.
     pub arguments: Vec<String>,
+    /// Whether the agent runs with `-secure`, and takes its key from the machine's [`KEY_FILE`].
+    pub secure: bool,
 }
 
 impl DockerRun {
-    /// Like [`Self::line`], for an agent with `-secure` whose key is in the machine's [`KEY_FILE`].
-    ///
-    /// # Errors
-    /// Same as [`Self::line`].
-    pub fn secure_line(&self) -> Result<String, DockerRunError> {
-        // Unlike `--volume`, `--mount` fails if the file is missing.
-        let own = [
-            format!("--mount=type=bind,source={KEY_FILE},target={KEY_FILE},readonly"),
-            format!("--env={DATA_DIR_VARIABLE}=/data"),
-        ];
-        let arguments = own.into_iter().chain(self.arguments.iter().cloned()).collect();
-        let line = Self { arguments, ..self.clone() }.line()?;
-        Ok(format!("{} -secure -encrypt-file {KEY_FILE}\n", line.trim_end()))
-    }
-
     /// Formats the command, including a trailing newline.
     ///
     /// # Errors
@@ -223,8 +210,15 @@ impl DockerRun {
             line.push_str(" \t-p ");
             line.push_str(&word(&published)?);
         }
-        let arguments =
-            self.arguments.iter().map(|argument| word(argument)).collect::<Result<Vec<_>, _>>()?.join(" ");
+        let (mut arguments, mut secure_flags) = (Vec::new(), String::new());
+        if self.secure {
+            // Unlike `--volume`, `--mount` fails if the file is missing.
+            arguments.push(format!("--mount=type=bind,source={KEY_FILE},target={KEY_FILE},readonly"));
+            arguments.push(format!("--env={DATA_DIR_VARIABLE}=/data"));
+            secure_flags = format!(" -secure -encrypt-file {KEY_FILE}");
+        }
+        let arguments = arguments.iter().chain(&self.arguments).map(|argument| word(argument));
+        let arguments = arguments.collect::<Result<Vec<_>, _>>()?.join(" ");
         // For a client, the empty mode leaves two spaces, as in the output of progrium/consul.
         let mode = if self.spec.client { "" } else { "-server" };
         let meeting = match &self.spec.join {
@@ -232,7 +226,10 @@ impl DockerRun {
             None => format!("-bootstrap-expect {}", self.expect),
         };
         let advertise = &self.spec.advertise;
-        Ok(format!("{line} \t{arguments} \t{} {mode} -advertise {advertise} {meeting}\n", word(&self.image)?))
+        Ok(format!(
+            "{line} \t{arguments} \t{} {mode} -advertise {advertise} {meeting}{secure_flags}\n",
+            word(&self.image)?
+        ))
     }
 }
 
@@ -253,6 +250,7 @@ mod tests {
             name: "consul".to_owned(),
             hostname: None,
             arguments: Vec::new(),
+            secure: false,
         };
         let line = run.line().unwrap();
         line.split_once("\tIMAGE ").unwrap().1.trim_end().to_owned()

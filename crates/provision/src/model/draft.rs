@@ -6,9 +6,11 @@ use corediscover_base::address::AddressSource;
 use corediscover_base::names::Datacenter;
 use corediscover_catalog::schedule::signer::Signer;
 
+use super::acme::AcmeOptions;
 use super::binary::Binary;
 use super::etcd::{Endpoint, Etcd, MachineFile, Peer, TlsFiles, Url};
 use super::format::Format;
+use super::network::NetworkOptions;
 use super::spec::{DnsPort, Domain, NodeSource, Servers, Spec, SpecError};
 use super::system::{System, Systemd};
 use super::wan::Wan;
@@ -58,6 +60,10 @@ pub struct Draft {
     pub system: Option<System>,
     /// Federation with other datacenters.
     pub wan: Wan,
+    /// The container network.
+    pub network: NetworkOptions,
+    /// The proxy's automatic certificates.
+    pub acme: AcmeOptions,
 }
 
 impl Draft {
@@ -96,6 +102,8 @@ impl Draft {
             systemd: self.systemd.or(below.systemd),
             system: self.system.or(below.system),
             wan: self.wan.over(below.wan),
+            network: self.network.over(below.network),
+            acme: self.acme.over(below.acme),
         }
     }
 
@@ -104,6 +112,8 @@ impl Draft {
     /// # Errors
     /// When settings contradict each other, or the format does not support one of them.
     pub fn into_spec(self, format: Format) -> Result<Spec, SpecError> {
+        self.network.check(format)?;
+        self.acme.check(self.proxy == Some(true))?;
         let etcd = Etcd::new(self.etcd, self.discovery, self.join, self.etcd_files)?;
         self.wan.check()?;
         let secure = self.secure.unwrap_or_default();
@@ -170,6 +180,8 @@ impl Draft {
             systemd,
             system,
             wan: self.wan,
+            network: self.network,
+            acme: self.acme,
         })
     }
 }

@@ -271,12 +271,11 @@ mod tests {
             }
             texts.extend(unit_files(&spec, Manager::Fleet).unwrap().into_iter().map(|file| file.text));
         }
-        let secure =
+        let mut secure =
             Spec { secure: true, scheduler: true, key: ClusterKey::new(&[7; 32]).ok(), ..Spec::default() };
-        let mut secure = crate::model::full::FullSpec::from(secure);
         secure.network.enabled = Some(true);
         for format in Format::ALL {
-            texts.extend(format.full_files(&secure).unwrap().into_iter().map(|file| file.text));
+            texts.extend(format.files(&secure).unwrap().into_iter().map(|file| file.text));
         }
         let lines: Vec<&str> = texts.iter().flat_map(|text| text.lines()).map(str::trim_start).collect();
         for (start, _) in REASONS {

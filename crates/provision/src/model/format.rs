@@ -1,12 +1,11 @@
 //! The output formats of provisioning, with their defaults and restrictions.
 //!
-//! To add one, write a module that turns a [`FullSpec`] into text, add a variant here, and extend each `match`.
+//! To add one, write a module that turns a [`Spec`] into text, add a variant here, and extend each `match`.
 
 use corediscover_base::address::AddressSource;
 
 use super::binary::Binary;
 use super::draft::Draft;
-use super::full::FullSpec;
 use super::render::RenderError;
 use super::spec::{Spec, SpecError};
 use super::system::{System, Systemd};
@@ -129,27 +128,19 @@ impl Format {
     /// # Errors
     /// Only if a built-in template is broken.
     pub fn files(self, spec: &Spec) -> Result<Vec<OutputFile>, RenderError> {
-        self.full_files(&spec.clone().into())
-    }
-
-    /// Like [`Self::files`], with all settings.
-    ///
-    /// # Errors
-    /// Only if a built-in template is broken.
-    pub fn full_files(self, spec: &FullSpec) -> Result<Vec<OutputFile>, RenderError> {
         let one = |name: &str, text: String| vec![OutputFile::new(name, text)];
         Ok(match self {
             Self::CloudConfig => one("coreos.yaml", cloud_config::cloud_config(spec)?),
             Self::CloudInit => one("cloud-init.yaml", cloud_init::cloud_init(spec)?),
             Self::Ignition => one("ignition.json", ignition::ignition(spec, ignition::Version::default())?),
             Self::Butane => one("butane.yaml", butane::butane(spec, butane::Variant::default())?),
-            Self::Units => units::full_unit_files(spec, units::Manager::Systemd)?
+            Self::Units => units::unit_files(spec, units::Manager::Systemd)?
                 .into_iter()
                 .map(|file| OutputFile::new(file.name, file.text))
                 .collect(),
-            Self::Compose => one("compose.yaml", compose::compose(&spec.base)?),
-            Self::Sysext => sysext::sysext(spec, &sysext::Host::default())?,
-            Self::Vagrant => vagrant::vagrant(spec, vagrant::Machines::default())?,
+            Self::Compose => one("compose.yaml", compose::compose(spec)?),
+            Self::Sysext => sysext::sysext(spec, &sysext::Host::default(), None)?,
+            Self::Vagrant => vagrant::vagrant(spec, vagrant::Machines::default(), None)?,
         })
     }
 }

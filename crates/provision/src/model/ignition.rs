@@ -8,11 +8,11 @@ use std::str::FromStr;
 
 use serde::Serialize;
 
-use super::full::FullSpec;
 use super::key_file::KeyFile;
 use super::render::RenderError;
+use super::spec::Spec;
 use super::spec::SpecError;
-use super::units::{Manager, UnitFile, full_unit_files, unit_files_after_download};
+use super::units::{Manager, UnitFile, unit_files, unit_files_after_download};
 
 /// File mode of executables. Butane files contain it in decimal, because YAML versions parse octal numbers
 /// differently.
@@ -103,11 +103,11 @@ struct Unit<'a> {
 ///
 /// # Errors
 /// Only if a built-in template is broken.
-pub(super) fn units_after_fetch(spec: &FullSpec) -> Result<Vec<UnitFile>, RenderError> {
-    if spec.base.binary.only_download().is_some() {
+pub(super) fn units_after_fetch(spec: &Spec) -> Result<Vec<UnitFile>, RenderError> {
+    if spec.binary.only_download().is_some() {
         unit_files_after_download(spec)
     } else {
-        full_unit_files(spec, Manager::Systemd)
+        unit_files(spec, Manager::Systemd)
     }
 }
 
@@ -115,9 +115,8 @@ pub(super) fn units_after_fetch(spec: &FullSpec) -> Result<Vec<UnitFile>, Render
 ///
 /// # Errors
 /// Only if a built-in template is broken.
-pub fn ignition(full: &FullSpec, version: Version) -> Result<String, RenderError> {
-    let spec = &full.base;
-    let files = units_after_fetch(full)?;
+pub fn ignition(spec: &Spec, version: Version) -> Result<String, RenderError> {
+    let files = units_after_fetch(spec)?;
     let binary = spec.binary.only_download().map(|(url, sha512)| File {
         path: spec.binary_path(),
         overwrite: true,
@@ -157,7 +156,7 @@ mod tests {
     use crate::model::Spec;
 
     fn read(spec: &Spec, version: Version) -> serde_json::Value {
-        serde_json::from_str(&ignition(&spec.clone().into(), version).unwrap()).unwrap()
+        serde_json::from_str(&ignition(spec, version).unwrap()).unwrap()
     }
 
     #[test]

@@ -1,8 +1,7 @@
 //! The settings file of a provisioned machine, which allows changing settings without rewriting the units.
 //!
 //! The units find the file through an environment variable, and its settings take precedence over their
-//! flags. A drop-in is enough to set that variable for units from earlier releases and for units that
-//! user-data rewrites on every boot.
+//! flags. A drop-in is enough to set that variable for any unit, even for one that user-data rewrites on every boot.
 
 use std::net::IpAddr;
 
@@ -30,10 +29,6 @@ pub const DROP_IN: &str = "corediscover-settings.conf";
 /// The units that read the file.
 pub const READING_UNITS: &[&str] =
     &[AGENT, REGISTRATOR, RESOLVED, PROXY, TEMPLATE, REBOOT, SCHEDULER, NETWORK];
-
-// The units of release 0.2, for compatibility. The length is part of the type.
-#[doc(hidden)]
-pub const READERS: [&str; 6] = *READING_UNITS.first_chunk().expect("no unit is ever removed from the list");
 
 /// The settings that can be changed by restarting the units. All other settings of a spec only apply during
 /// provisioning.
@@ -148,7 +143,12 @@ pub fn only_at_setup(draft: &Draft) -> Vec<&'static str> {
         ("translate_wan_addrs", draft.wan.translate.is_some()),
         ("primary_datacenter", draft.wan.primary.is_some()),
     ];
-    fields.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name).collect()
+    fields
+        .into_iter()
+        .filter(|(_, is_set)| *is_set)
+        .map(|(name, _)| name)
+        .chain(draft.network.keys())
+        .collect()
 }
 
 /// Whether a command line in the unit has the flag `-secure`.
@@ -210,8 +210,7 @@ mod tests {
     #[test]
     fn lists_the_provisioning_only_settings_of_a_printed_spec() {
         let spec = Draft::default().into_spec(Format::CloudInit).unwrap();
-        let printed =
-            spec_file::read(&spec_file::print(&spec.clone().into(), Format::CloudInit).unwrap()).unwrap();
+        let printed = spec_file::read(&spec_file::print(&spec, Format::CloudInit).unwrap()).unwrap();
         assert_eq!(
             only_at_setup(&printed),
             ["servers", "fleet", "binary", "datacenter", "advertise", "node"]

@@ -1,4 +1,4 @@
-//! Generates everything that a new machine needs from a [`full::FullSpec`]: user-data, unit files and docker commands.
+//! Generates everything that a new machine needs from a [`Spec`]: user-data, unit files and docker commands.
 //!
 //! The output is deterministic and the same for every machine; each machine detects its own name and address.
 //! `cli` writes the files.
@@ -17,7 +17,6 @@ pub mod endpoint;
 pub mod etcd;
 pub mod explain;
 pub mod format;
-pub mod full;
 pub mod ignition;
 pub mod in_force;
 mod key_file;
@@ -40,7 +39,6 @@ pub mod template;
 mod tests;
 pub mod tokens;
 pub mod units;
-pub mod upgrade;
 pub mod vagrant;
 pub mod wan;
 mod yaml;

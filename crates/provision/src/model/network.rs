@@ -8,8 +8,8 @@ use serde::Serialize;
 use super::client_unit::ClientUnit;
 use super::directives::Directives;
 use super::format::Format;
-use super::full::FullSpec;
 use super::render::{RenderError, render};
+use super::spec::Spec;
 use super::units::{Manager, UnitFile};
 
 pub const NETWORK: &str = "corediscover-network.service";
@@ -35,7 +35,6 @@ pub struct NetworkOptions {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum NetworkOptionsError {
     #[error(
         "the container network must configure the machine before Docker starts, so it cannot run in a container: omit \
@@ -146,11 +145,11 @@ struct Values<'a> {
 ///
 /// # Errors
 /// Only if a built-in template is broken.
-pub fn unit_file(spec: &FullSpec, manager: Manager) -> Result<UnitFile, RenderError> {
+pub fn unit_file(spec: &Spec, manager: Manager) -> Result<UnitFile, RenderError> {
     let assignment =
         |(name, value): (&str, String)| format!("{VARIABLE_PREFIX}{}={value}", name.to_uppercase());
     let values = Values {
-        unit: ClientUnit::new(&spec.base, manager, Directives::new(&spec.base, manager)),
+        unit: ClientUnit::new(spec, manager, Directives::new(spec, manager)),
         variables: spec.network.pairs().map(assignment).collect(),
     };
     Ok(UnitFile { name: NETWORK, text: render("network", &values)? })
@@ -165,7 +164,7 @@ mod tests {
     fn settings_reach_the_unit_in_every_format_with_systemd() {
         let text = "network: true\nnetwork_range: 10.64.0.0/16\nnetwork_block_prefix: 27\n\
                     network_max_machines: 16\nnetwork_port: 9000\nnetwork_mtu: 1300";
-        let draft = spec_file::read_full(text).unwrap();
+        let draft = spec_file::read(text).unwrap();
         for format in Format::ALL {
             let spec = draft.clone().into_spec(format);
             if format == Format::Compose {
@@ -173,7 +172,7 @@ mod tests {
                 continue;
             }
             let spec = spec.unwrap();
-            let files = format.full_files(&spec).unwrap();
+            let files = format.files(&spec).unwrap();
             let has = |part: &str| files.iter().any(|file| file.text.contains(part));
             assert!(has("COREDISCOVER_NETWORK_RANGE=10.64.0.0/16"), "{format:?}");
             assert_eq!(has("missing wireguard-go"), matches!(format, Format::CloudInit | Format::Vagrant));
@@ -191,7 +190,7 @@ mod tests {
             ("network: true\nnetwork_port: 8301", "gossip"),
             ("network: true\nnetwork_mtu: 100", "the MTU is 100"),
         ] {
-            let error = spec_file::read_full(text).unwrap().into_spec(Format::Units).unwrap_err();
+            let error = spec_file::read(text).unwrap().into_spec(Format::Units).unwrap_err();
             assert!(error.to_string().contains(reason), "{error}");
         }
     }

@@ -52,7 +52,7 @@ mod tests {
             let spec = spec.unwrap();
             let files = format.files(&spec).unwrap();
             assert!(files.iter().any(|file| file.text.contains(&format!("{KEY} 100___mine_"))), "{format:?}");
-            let printed = spec_file::read(&spec_file::print(&spec.clone().into(), format).unwrap()).unwrap();
+            let printed = spec_file::read(&spec_file::print(&spec, format).unwrap()).unwrap();
             assert_eq!((printed.scheduler, &printed.signers), (Some(true), &draft.signers));
         }
     }

@@ -8,7 +8,6 @@ use corediscover_base::architecture::Architecture;
 use super::binary::Binary;
 use super::draft::Draft;
 use super::format::Format;
-use super::full::{FullDraft, FullSpec};
 use super::render::RenderError;
 use super::spec::{NodeSource, SpecError};
 use super::system::System;
@@ -48,13 +47,11 @@ pub struct Document {
 const TEXT: &str = "text/plain; charset=utf-8";
 const YAML: &str = "text/yaml; charset=utf-8";
 
-/// Generates all documents for the settings in `full`, whose network options must be valid. `binary` is used unless
-/// the draft sets its own.
+/// Generates all documents for the settings in `draft`. `binary` is used unless the draft sets its own.
 ///
 /// # Errors
 /// Only if a built-in template is broken.
-pub fn documents(full: &FullDraft, binary: &Binary, explained: bool) -> Result<Vec<Document>, RenderError> {
-    let draft = &full.base;
+pub fn documents(draft: &Draft, binary: &Binary, explained: bool) -> Result<Vec<Document>, RenderError> {
     let mut documents = Vec::new();
     for (format, path) in DOCUMENTS {
         let binary = Some(draft.binary.clone().unwrap_or_else(|| binary.clone()));
@@ -69,7 +66,7 @@ pub fn documents(full: &FullDraft, binary: &Binary, explained: bool) -> Result<V
             text: made,
         };
         let spec = match spec {
-            Ok(base) => FullSpec { base, network: full.network, acme: full.acme.clone() },
+            Ok(spec) => spec,
             Err(error) => {
                 documents.push(one(path, TEXT, Err(error)));
                 continue;
@@ -95,7 +92,7 @@ pub fn documents(full: &FullDraft, binary: &Binary, explained: bool) -> Result<V
                 documents.push(one(path, YAML, Ok(text(made))));
             }
             _ => {
-                for file in units::full_unit_files(&spec, units::Manager::Systemd)? {
+                for file in units::unit_files(&spec, units::Manager::Systemd)? {
                     let path = format!("{path}{}", file.name);
                     documents.push(one(&path, TEXT, Ok(text(file.text))));
                 }
@@ -141,13 +138,8 @@ const NAMES: &str = "Machines use their host names as node names. If DHCP assign
                      cannot form a cluster. In that case, use:\n  serve-provision --node machine-id";
 
 /// Generates the index page at `/`, which lists the documents and the commands to use them. `base` is the
-/// server's URL without a trailing slash.
-pub fn index(base: &str, documents: &[Document], digest: &str, names: NodeSource) -> String {
-    index_with(base, documents, digest, &BTreeMap::new(), names)
-}
-
-/// Like [`index`], but also lists the binary of each architecture in `digests`.
-pub(crate) fn index_with(
+/// server's URL without a trailing slash. `digests` has the binary of each architecture.
+pub(crate) fn index(
     base: &str,
     documents: &[Document],
     digest: &str,
@@ -227,6 +219,8 @@ pub(crate) fn index_with(
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::{NodeSource, documents, index};
     use crate::model::draft::Draft;
 
@@ -234,7 +228,7 @@ mod tests {
     fn documents_use_the_served_binary_unless_the_settings_name_another() {
         let binary =
             format!("url=http://10.0.0.1:8080/corediscover,sha512={}", "ab".repeat(64)).parse().unwrap();
-        let all = documents(&Draft::default().into(), &binary, false).unwrap();
+        let all = documents(&Draft::default(), &binary, false).unwrap();
         let with_binary = all.iter().filter(|document| {
             document.text.as_ref().is_ok_and(|text| text.contains("http://10.0.0.1:8080/corediscover"))
         });
@@ -249,7 +243,7 @@ mod tests {
         ];
         assert_eq!(paths, expected);
         let own = Draft { binary: Some("image=a/b:1".parse().unwrap()), ..Draft::default() };
-        let all = documents(&own.clone().into(), &binary, false).unwrap();
+        let all = documents(&own, &binary, false).unwrap();
         assert!(all.iter().all(|document| !document.text.as_ref().unwrap().contains("10.0.0.1:8080")));
     }
 
@@ -257,13 +251,13 @@ mod tests {
     fn index_page_lists_unsupported_formats_with_the_reason() {
         let join = ["10.0.0.1", "10.0.0.2", "10.0.0.3"].map(|peer| peer.parse().unwrap()).to_vec();
         let draft = Draft { join, fleet: Some(true), ..Draft::default() };
-        let all = documents(&draft.clone().into(), &"image=a".parse().unwrap(), false).unwrap();
-        let page = index("http://a:1", &all, "ab", NodeSource::Hostname);
+        let all = documents(&draft, &"image=a".parse().unwrap(), false).unwrap();
+        let page = index("http://a:1", &all, "ab", &BTreeMap::new(), NodeSource::Hostname);
         assert!(page.contains("/cloud-config is not available: fleet needs etcd"), "{page}");
         assert!(page.contains("ds=nocloud;s=http://a:1/cloud-init/\n"), "{page}");
         assert!(!page.contains("cloud-config-url="), "{page}");
         assert!(page.contains("serve-provision --node machine-id\n"), "{page}");
-        let page = index("http://a:1", &all, "ab", NodeSource::MachineId);
+        let page = index("http://a:1", &all, "ab", &BTreeMap::new(), NodeSource::MachineId);
         assert!(!page.contains("--node"), "{page}");
     }
 }

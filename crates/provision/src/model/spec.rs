@@ -8,22 +8,23 @@ use std::str::FromStr;
 
 use corediscover_base::address::AddressSource;
 use corediscover_base::cluster_key::ClusterKey;
-use corediscover_base::names::{DNS_LABEL_BYTES_MAX, DOMAIN_BYTES_MAX, Datacenter};
+pub use corediscover_base::domain::Domain;
+use corediscover_base::names::Datacenter;
 use corediscover_catalog::schedule::signer::Signer;
 use corediscover_catalog::sync::servers::SERVERS_MAX;
 use corediscover_resolver::model::STANDARD_PORT;
 
+use super::acme::AcmeOptions;
 use super::binary::Binary;
 use super::endpoint::MachineFile;
 use super::etcd::Etcd;
+use super::network::NetworkOptions;
 pub use super::spec_error::SpecError;
 use super::system::{System, Systemd};
 use super::wan::Wan;
 
 /// Default number of servers. Three servers tolerate one failure.
 pub const SERVERS_DEFAULT: u8 = 3;
-/// Maximum length of a DNS name in bytes, without the trailing dot.
-const NAME_BYTES_MAX: usize = 253;
 /// Consul's default port for DNS. It can be used without root privileges.
 pub const DNS_PORT_DEFAULT: u16 = 8600;
 /// Path of the cluster key on secured machines, unless `encrypt_file` names another.
@@ -60,51 +61,6 @@ impl FromStr for Servers {
             _ => Err(SpecError::Servers(text.to_owned())),
         }
     }
-}
-
-/// The domain that the agents' DNS serves, without a final dot.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Domain(String);
-
-impl Domain {
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
-
-    /// Whether it is the agent's default.
-    pub fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
-}
-
-impl Default for Domain {
-    fn default() -> Self {
-        Self("consul".to_owned())
-    }
-}
-
-impl FromStr for Domain {
-    type Err = SpecError;
-    fn from_str(text: &str) -> Result<Self, SpecError> {
-        let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
-        if name.len() <= DOMAIN_BYTES_MAX && is_domain_name(&name) {
-            Ok(Self(name))
-        } else {
-            Err(SpecError::Domain(text.to_owned()))
-        }
-    }
-}
-
-/// Whether the text is a DNS name: labels of letters, digits and inner hyphens.
-pub(super) fn is_domain_name(text: &str) -> bool {
-    let is_label = |label: &str| {
-        (1..=DNS_LABEL_BYTES_MAX).contains(&label.len())
-            && !label.starts_with('-')
-            && !label.ends_with('-')
-            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
-    };
-    let name = text.strip_suffix('.').unwrap_or(text);
-    name.len() <= NAME_BYTES_MAX && name.split('.').all(is_label)
 }
 
 /// Source of a machine's node name in the catalog.
@@ -179,6 +135,10 @@ pub struct Spec {
     pub system: System,
     /// Federation with other datacenters.
     pub wan: Wan,
+    /// The container network.
+    pub network: NetworkOptions,
+    /// The proxy's automatic certificates.
+    pub acme: AcmeOptions,
 }
 
 impl Spec {
@@ -247,6 +207,8 @@ impl Default for Spec {
             systemd: Systemd::default(),
             system: System::default(),
             wan: Wan::default(),
+            network: NetworkOptions::default(),
+            acme: AcmeOptions::default(),
         }
     }
 }
@@ -289,7 +251,7 @@ impl FromStr for DnsPort {
 
 #[cfg(test)]
 mod tests {
-    use super::{Domain, Servers, SpecError};
+    use super::{Servers, SpecError};
 
     #[test]
     fn server_count_must_be_odd() {
@@ -297,17 +259,5 @@ mod tests {
         for wrong in ["0", "2", "11", "-1", "three", ""] {
             assert!(matches!(wrong.parse::<Servers>(), Err(SpecError::Servers(_))), "{wrong}");
         }
-    }
-
-    #[test]
-    fn validates_domain_labels_and_length() {
-        assert_eq!("Corp.Example.".parse::<Domain>().unwrap().as_str(), "corp.example");
-        for wrong in ["", ".", "a..b", "-a", "a b", "~consul"] {
-            assert!(wrong.parse::<Domain>().is_err(), "{wrong}");
-        }
-        let long = |bytes: usize| format!("{}.example", vec!["a"; (bytes - 7) / 2].join("."));
-        assert_eq!(long(199).len(), 199);
-        assert!(long(199).parse::<Domain>().is_ok());
-        assert!(long(201).parse::<Domain>().is_err(), "the agent rejects 200 bytes and more");
     }
 }

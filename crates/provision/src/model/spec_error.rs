@@ -1,12 +1,14 @@
 //! The reasons why provisioning settings are rejected. Each message includes the fix.
 
 use corediscover_base::architecture::{Architecture, UnknownArchitecture};
-use corediscover_base::names::{DOMAIN_BYTES_MAX, NameError};
+use corediscover_base::names::NameError;
 use corediscover_catalog::sync::servers::SERVERS_MAX;
 
+use super::acme::AcmeOptionsError;
 use super::binary::{BINARY_PATH, IMAGE_BINARY_PATH, SHA512_DIGITS};
 use super::endpoint::TlsError;
 use super::etcd::{ENDPOINTS_MAX, PEERS_MAX};
+use super::network::NetworkOptionsError;
 use super::spec::DNS_PORT_DEFAULT;
 use super::system::{System, Systemd};
 
@@ -178,12 +180,6 @@ pub enum SpecError {
     /// Not a valid image name.
     #[error("`{0}` is not an image name: use [REGISTRY/]NAME[:TAG] or NAME@sha256:DIGEST")]
     Image(String),
-    /// Not a valid domain.
-    #[error(
-        "`{0}` is not a domain: use labels of letters, digits and inner hyphens, separated by dots, of at most \
-         {DOMAIN_BYTES_MAX} bytes"
-    )]
-    Domain(String),
     /// Not a valid datacenter name.
     #[error(transparent)]
     Datacenter(#[from] NameError),
@@ -218,4 +214,8 @@ pub enum SpecError {
     /// Too many servers to join.
     #[error("cannot join {0} servers over the WAN: list at most {PEERS_MAX}; one reachable server is enough")]
     WanPeerCount(usize),
+    #[error(transparent)]
+    Network(#[from] NetworkOptionsError),
+    #[error(transparent)]
+    Acme(#[from] AcmeOptionsError),
 }

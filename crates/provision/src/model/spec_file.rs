@@ -10,9 +10,8 @@ use super::binary::Binary;
 use super::draft::Draft;
 use super::etcd::Etcd;
 use super::format::Format;
-use super::full::{FullDraft, FullSpec};
 use super::render::{RenderError, render};
-use super::spec::DnsPort;
+use super::spec::{DnsPort, Spec};
 use super::system::System;
 use super::yaml::{Kind, Node, Type, parse, quoted, second_document};
 
@@ -82,20 +81,11 @@ pub(super) fn is_setting(key: &str) -> bool {
     NAMES.contains(&key.trim().to_ascii_lowercase().replace('-', "_").as_str())
 }
 
-/// Parses a spec file and returns only its base settings. This suits a machine's settings file, in which the other
-/// keys have no effect. To generate user-data or units, use [`read_full`].
-///
-/// # Errors
-/// Same as [`read_full`].
-pub fn read(text: &str) -> Result<Draft, SpecFileError> {
-    read_full(text).map(|full| full.base)
-}
-
 /// Parses a spec file.
 ///
 /// # Errors
 /// If the file is invalid. The error includes the position.
-pub fn read_full(text: &str) -> Result<FullDraft, SpecFileError> {
+pub fn read(text: &str) -> Result<Draft, SpecFileError> {
     if text.len() > SPEC_FILE_BYTES_MAX {
         let reason = format!("a spec file must not exceed {SPEC_FILE_BYTES_MAX} bytes");
         return Err(SpecFileError { line: 1, column: 1, reason });
@@ -111,7 +101,7 @@ pub fn read_full(text: &str) -> Result<FullDraft, SpecFileError> {
         let reason = "a spec file may contain only one YAML document: remove this `---`".to_owned();
         return Err(SpecFileError { line, column: 1, reason });
     }
-    let mut draft = FullDraft::default();
+    let mut draft = Draft::default();
     let Some(root) = root.filter(|root| root.scalar_type() != Some(Type::Null)) else {
         return Ok(draft);
     };
@@ -142,18 +132,17 @@ pub fn read_full(text: &str) -> Result<FullDraft, SpecFileError> {
 ///
 /// # Errors
 /// If the syntax, the name or the value is invalid.
-pub fn read_one(text: &str) -> Result<FullDraft, String> {
+pub fn read_one(text: &str) -> Result<Draft, String> {
     let form = "write it as NAME=VALUE, for example dns-port=8600";
     let (name, value) = text.split_once('=').ok_or(form)?;
     if value.trim().is_empty() || text.contains(char::is_control) {
         return Err(form.to_owned());
     }
-    read_full(&format!("{}: {}", quoted(name), quoted(value))).map_err(|error| error.reason)
+    read(&format!("{}: {}", quoted(name), quoted(value))).map_err(|error| error.reason)
 }
 
-/// Applies the setting `name` to `full`. Returns `None` if there is no such setting.
-fn set(full: &mut FullDraft, name: &str, value: &Node) -> Option<Result<(), SpecFileError>> {
-    let FullDraft { base: draft, network, acme } = full;
+/// Applies the setting `name` to `draft`. Returns `None` if there is no such setting.
+fn set(draft: &mut Draft, name: &str, value: &Node) -> Option<Result<(), SpecFileError>> {
     Some(match name {
         "servers" => one(value, &mut draft.servers),
         "etcd" => many(value, &mut draft.etcd),
@@ -169,15 +158,15 @@ fn set(full: &mut FullDraft, name: &str, value: &Node) -> Option<Result<(), Spec
         "proxy" => truth(value, &mut draft.proxy),
         "scheduler" => truth(value, &mut draft.scheduler),
         "signers" => many(value, &mut draft.signers),
-        "network" => truth(value, &mut network.enabled),
-        "network_range" => one(value, &mut network.shared.range),
-        "network_block_prefix" => one(value, &mut network.shared.block_prefix),
-        "network_max_machines" => one(value, &mut network.shared.max_machines),
-        "network_port" => one(value, &mut network.shared.port),
-        "network_mtu" => one(value, &mut network.mtu),
-        "acme_domain" => many(value, &mut acme.domains),
-        "acme_email" => one(value, &mut acme.email),
-        "acme_directory" => one(value, &mut acme.directory),
+        "network" => truth(value, &mut draft.network.enabled),
+        "network_range" => one(value, &mut draft.network.shared.range),
+        "network_block_prefix" => one(value, &mut draft.network.shared.block_prefix),
+        "network_max_machines" => one(value, &mut draft.network.shared.max_machines),
+        "network_port" => one(value, &mut draft.network.shared.port),
+        "network_mtu" => one(value, &mut draft.network.mtu),
+        "acme_domain" => many(value, &mut draft.acme.domains),
+        "acme_email" => one(value, &mut draft.acme.email),
+        "acme_directory" => one(value, &mut draft.acme.directory),
         "binary" => binary(value, &mut draft.binary),
         "datacenter" => one(value, &mut draft.datacenter),
         "domain" => one(value, &mut draft.domain),
@@ -301,13 +290,12 @@ struct Values {
     acme: String,
 }
 
-/// Formats `full` as a spec file, with a comment for each setting. `format` is the format that the spec was
+/// Formats `spec` as a spec file, with a comment for each setting. `format` is the format that the spec was
 /// built for.
 ///
 /// # Errors
 /// Only if a built-in template is broken.
-pub fn print(full: &FullSpec, format: Format) -> Result<String, RenderError> {
-    let spec = &full.base;
+pub fn print(spec: &Spec, format: Format) -> Result<String, RenderError> {
     let (etcd, discovery, join) = match &spec.etcd {
         Etcd::Given { endpoints, .. } => {
             (endpoints.iter().map(ToString::to_string).collect(), None, Vec::new())
@@ -346,8 +334,8 @@ pub fn print(full: &FullSpec, format: Format) -> Result<String, RenderError> {
             says_systemd: spec.systemd != format.usual_systemd(spec.fleet),
             systemd: spec.systemd.number(),
             wan: spec.wan.text(),
-            network: full.network.text(),
-            acme: full.acme.text(),
+            network: spec.network.text(),
+            acme: spec.acme.text(),
         },
     )
 }
@@ -409,7 +397,7 @@ mod tests {
         let templated = Draft { advertise: Some(template.parse().unwrap()), ..Draft::default() };
         for draft in [Draft::default(), join, full.unwrap(), closed.unwrap(), templated] {
             let spec: Spec = draft.into_spec(Format::CloudConfig).unwrap();
-            let text = print(&spec.clone().into(), Format::CloudConfig).unwrap();
+            let text = print(&spec, Format::CloudConfig).unwrap();
             let again = read(&text).map_err(|error| format!("{error}\n{text}")).unwrap();
             assert_eq!(again.into_spec(Format::CloudConfig).unwrap(), spec, "{text}");
         }
@@ -421,17 +409,14 @@ mod tests {
             Format::ALL.map(|format| (format, None)).into_iter().chain([(Format::Units, Some(true))])
         {
             let spec = Draft { fleet, ..Draft::default() }.into_spec(format).unwrap();
-            let draft = read(&print(&spec.clone().into(), format).unwrap()).unwrap();
+            let draft = read(&print(&spec, format).unwrap()).unwrap();
             assert_eq!(draft.dns_port, None, "{format:?}");
             // Otherwise the resolver of the last CoreOS release could not query the agent.
             assert_eq!(draft.into_spec(Format::CloudConfig).unwrap().dns_port.number(), 53, "{format:?}");
         }
         let own = Draft { dns_port: Some("5353".parse().unwrap()), ..Draft::default() };
         let spec = own.clone().into_spec(Format::CloudInit).unwrap();
-        assert_eq!(
-            read(&print(&spec.clone().into(), Format::CloudInit).unwrap()).unwrap().dns_port,
-            own.dns_port
-        );
+        assert_eq!(read(&print(&spec, Format::CloudInit).unwrap()).unwrap().dns_port, own.dns_port);
     }
 
     #[test]
@@ -442,7 +427,7 @@ mod tests {
             ("client=127.0.0.1,::1", "client: [127.0.0.1, '::1']"),
             ("fleet=no", "fleet: false"),
         ] {
-            assert_eq!(read_one(text).unwrap().base, read(file).unwrap(), "{text}");
+            assert_eq!(read_one(text).unwrap(), read(file).unwrap(), "{text}");
         }
         for (text, part) in [
             ("dns-port", "NAME=VALUE"),

@@ -10,10 +10,10 @@ use corediscover_base::architecture::Architecture;
 
 use super::binary::Binary;
 use super::format::OutputFile;
-use super::full::FullSpec;
 use super::render::RenderError;
+use super::spec::Spec;
 use super::spec::SpecError;
-use super::units::{Manager, full_unit_files};
+use super::units::{Manager, unit_files};
 
 /// Path of the binary on the machine.
 pub const BINARY_PATH: &str = "/usr/bin/corediscover";
@@ -63,26 +63,19 @@ impl FromStr for Host {
     }
 }
 
-/// Generates the files of the image, except for the binary.
+/// Generates the files of the image, except for the binary. With an `architecture`, only its machines use the image
+/// (os-release(5), `ARCHITECTURE=`).
 ///
 /// # Errors
 /// Only if a built-in template is broken.
-pub fn sysext(spec: &FullSpec, host: &Host) -> Result<Vec<OutputFile>, RenderError> {
-    sysext_for(spec, host, None)
-}
-
-/// Like [`sysext`], but only machines of `architecture` use the image (os-release(5), `ARCHITECTURE=`).
-///
-/// # Errors
-/// Only if a built-in template is broken.
-pub fn sysext_for(
-    spec: &FullSpec,
+pub fn sysext(
+    spec: &Spec,
     host: &Host,
     architecture: Option<Architecture>,
 ) -> Result<Vec<OutputFile>, RenderError> {
     let mut spec = spec.clone();
-    spec.base.binary = Binary::Path(BINARY_PATH.to_owned());
-    let units = full_unit_files(&spec, Manager::Systemd)?;
+    spec.binary = Binary::Path(BINARY_PATH.to_owned());
+    let units = unit_files(&spec, Manager::Systemd)?;
     let mut release = format!("ID={}\n", host.id);
     if let Some(level) = &host.level {
         release.push_str("SYSEXT_LEVEL=");
@@ -115,7 +108,7 @@ mod tests {
 
     #[test]
     fn extension_release_identifies_the_target_system() {
-        let release = |host: &Host| sysext(&Spec::default().into(), host).unwrap().remove(0).text;
+        let release = |host: &Host| sysext(&Spec::default(), host, None).unwrap().remove(0).text;
         assert_eq!(release(&Host::default()), "ID=flatcar\nSYSEXT_LEVEL=1.0\nEXTENSION_RELOAD_MANAGER=1\n");
         assert_eq!(
             release(&"fedora=2.0".parse().unwrap()),
@@ -129,7 +122,7 @@ mod tests {
 
     #[test]
     fn units_run_the_bundled_binary_and_are_started_by_a_target() {
-        let files = sysext(&Spec::default().into(), &Host::default()).unwrap();
+        let files = sysext(&Spec::default(), &Host::default(), None).unwrap();
         let text = |end: &str| &files.iter().find(|file| file.path.ends_with(end)).unwrap().text;
         assert!(text("corediscover-agent.service").contains("ExecStart=/usr/bin/corediscover bootstrap"));
         assert_eq!(

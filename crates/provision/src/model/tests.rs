@@ -21,14 +21,13 @@ fn documents(format: Format) -> Vec<(&'static str, Vec<OutputFile>)> {
     match format {
         Format::CloudConfig | Format::Ignition => vec![("cloud-config", files)],
         Format::CloudInit => {
-            let settings =
-                OutputFile::new("corediscover.yaml", spec_file::print(&spec.clone().into(), format).unwrap());
+            let settings = OutputFile::new("corediscover.yaml", spec_file::print(&spec, format).unwrap());
             vec![("cloud-config", files), ("cloud-config", vec![settings])]
         }
         Format::Butane => [("flatcar", Variant::Flatcar1_0), ("fcos", Variant::Fcos1_5)]
             .map(|(name, variant)| {
                 let spec = Draft { system: Some(variant.system()), ..draft.clone() }.into_spec(format);
-                let text = butane(&spec.unwrap().into(), variant).unwrap();
+                let text = butane(&spec.unwrap(), variant).unwrap();
                 ("cloud-config", vec![OutputFile::new(format!("butane-{name}.yaml"), text)])
             })
             .to_vec(),

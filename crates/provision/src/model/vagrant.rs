@@ -12,12 +12,11 @@ use serde::Serialize;
 use super::binary::{Binary, link_line};
 use super::etcd::Etcd;
 use super::format::OutputFile;
-use super::full::FullSpec;
 use super::key_file::KeyFile;
 use super::network::KERNEL_HAS_WIREGUARD;
 use super::render::{RenderError, render};
 use super::spec::{SERVERS_DEFAULT, Spec, SpecError};
-use super::units::{INSTALL, Manager, full_unit_files};
+use super::units::{INSTALL, Manager, unit_files};
 
 /// Address of the first machine: the first one in `VirtualBox`'s default network.
 const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(172, 28, 128, 3);
@@ -123,24 +122,15 @@ struct UploadPath {
 }
 
 /// Generates the `Vagrantfile` and the files in `units/`. Without an external etcd, the machines find each
-/// other by gossip.
+/// other by gossip. `own_box` replaces the default box.
 ///
 /// # Errors
 /// Only if a built-in template is broken.
-pub fn vagrant(spec: &FullSpec, machines: Machines) -> Result<Vec<OutputFile>, RenderError> {
-    vagrant_with(spec, machines, None)
-}
-
-/// Like [`vagrant`], but with a custom box.
-///
-/// # Errors
-/// Only if a built-in template is broken.
-pub fn vagrant_with(
-    full: &FullSpec,
+pub fn vagrant(
+    spec: &Spec,
     machines: Machines,
     own_box: Option<&OwnBox>,
 ) -> Result<Vec<OutputFile>, RenderError> {
-    let spec = &full.base;
     let etcd = match &spec.etcd {
         Etcd::Local { .. } => {
             let join = machines.addresses().map(|address| IpAddr::V4(address).into()).collect();
@@ -156,7 +146,7 @@ pub fn vagrant_with(
         }
         Binary::Download { .. } | Binary::Image(_) | Binary::PerArchitecture(_) => None,
     };
-    let units = full_unit_files(&FullSpec { base: spec.clone(), ..full.clone() }, Manager::Systemd)?;
+    let units = unit_files(&spec, Manager::Systemd)?;
     let text = render(
         "vagrant",
         &Values {
@@ -170,7 +160,7 @@ pub fn vagrant_with(
             brought,
             link: link_line(spec.binary_path()),
             proxy: spec.proxy,
-            container_network: full.network.is_enabled(),
+            container_network: spec.network.is_enabled(),
             kernel_has_wireguard: KERNEL_HAS_WIREGUARD,
             key: KeyFile::of(&spec),
             key_copy: KEY_COPY,
@@ -193,12 +183,12 @@ mod tests {
 
     use corediscover_base::address::AddressSource;
 
-    use super::{BoxName, MACHINES_MAX, Machines, NETWORK, NETWORK_PREFIX, OwnBox, vagrant, vagrant_with};
+    use super::{BoxName, MACHINES_MAX, Machines, NETWORK, NETWORK_PREFIX, OwnBox, vagrant};
     use crate::model::Spec;
 
     #[test]
     fn machines_without_etcd_join_each_other() {
-        let files = vagrant(&Spec::default().into(), "5".parse().unwrap()).unwrap();
+        let files = vagrant(&Spec::default(), "5".parse().unwrap(), None).unwrap();
         assert!(files[0].text.contains("\"host-5\" => \"172.28.128.7\""), "{}", files[0].text);
         let agent = &files.iter().find(|file| file.path == "units/corediscover-agent.service").unwrap().text;
         assert!(
@@ -214,7 +204,7 @@ mod tests {
             let address: AddressSource = source.parse().unwrap();
             assert_eq!(address.variable(), variable);
             let spec = Spec { address, ..Spec::default() };
-            let files = vagrant(&spec.clone().into(), Machines::default()).unwrap();
+            let files = vagrant(&spec, Machines::default(), None).unwrap();
             let agent = files.iter().find(|file| file.path == "units/corediscover-agent.service").unwrap();
             assert!(agent.text.contains(&format!("-advertise {source} ")), "{}", agent.text);
             let script: String =
@@ -230,7 +220,7 @@ mod tests {
         assert!(most.addresses().all(|address| network(address) == network(NETWORK)));
         let line = format!("'* {NETWORK}/{NETWORK_PREFIX}' | sudo tee -a /etc/vbox/networks.conf");
         for (name, text) in [
-            ("Vagrantfile", vagrant(&Spec::default().into(), most).unwrap().remove(0).text.as_str()),
+            ("Vagrantfile", vagrant(&Spec::default(), most, None).unwrap().remove(0).text.as_str()),
             ("vagrant/README.md", include_str!("../../../../vagrant/README.md")),
             ("docs/provision.md", include_str!("../../../../docs/provision.md")),
         ] {
@@ -242,7 +232,7 @@ mod tests {
     fn the_binary_is_copied_only_if_the_machine_does_not_download_it() {
         let text = |binary: &str| {
             let spec = Spec { binary: binary.parse().unwrap(), ..Spec::default() };
-            vagrant(&spec.clone().into(), Machines::default()).unwrap().remove(0).text
+            vagrant(&spec, Machines::default(), None).unwrap().remove(0).text
         };
         assert!(text("path=/opt/bin/corediscover").contains("COREDISCOVER_BINARY"));
         assert!(!text("image=a:1").contains("COREDISCOVER_BINARY"));
@@ -251,7 +241,7 @@ mod tests {
     #[test]
     fn installs_haproxy_if_apt_is_available() {
         let script = |proxy: bool| {
-            vagrant(&Spec { proxy, ..Spec::default() }.into(), Machines::default()).unwrap().remove(0).text
+            vagrant(&Spec { proxy, ..Spec::default() }, Machines::default(), None).unwrap().remove(0).text
         };
         let line = "  command -v haproxy >/dev/null || ! command -v apt-get >/dev/null || missing=\"$missing haproxy\"\n";
         assert!(script(true).contains(line), "{}", script(true));
@@ -261,7 +251,7 @@ mod tests {
     #[test]
     fn custom_box_replaces_the_default() {
         let text = |own_box: Option<&OwnBox>| {
-            vagrant_with(&Spec::default().into(), Machines::default(), own_box).unwrap().remove(0).text
+            vagrant(&Spec::default(), Machines::default(), own_box).unwrap().remove(0).text
         };
         assert!(text(None).contains("? \"debian\" : \"flatcar\")"), "{}", text(None));
         let name = "ubuntu/jammy64".parse().unwrap();

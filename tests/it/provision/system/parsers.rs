@@ -15,8 +15,8 @@ use corediscover_provision::model::compose::compose;
 use corediscover_provision::model::explain::explain;
 use corediscover_provision::model::format::OutputFile;
 use corediscover_provision::model::ignition::{Version, ignition};
-use corediscover_provision::model::sysext::{Host, sysext, sysext_for};
-use corediscover_provision::model::units::{Manager, full_unit_files, unit_files};
+use corediscover_provision::model::sysext::{Host, sysext};
+use corediscover_provision::model::units::{Manager, unit_files};
 use corediscover_provision::model::vagrant::{Machines, vagrant};
 use corediscover_resolver::model::KEEP_SERVERS;
 use serde_json::{Value, json};
@@ -66,7 +66,7 @@ fn cloud_init_schema_accepts_every_variant() {
 #[test]
 fn package_installation_is_retried_until_it_succeeds() {
     use std::os::unix::fs::{PermissionsExt as _, symlink};
-    let read: Value = serde_saphyr::from_str(&cloud_init(&Spec::default().into()).unwrap()).unwrap();
+    let read: Value = serde_saphyr::from_str(&cloud_init(&Spec::default()).unwrap()).unwrap();
     let files = read["write_files"].as_array().unwrap();
     let name = "/etc/systemd/system/corediscover-packages.service";
     let unit = files.iter().find(|file| file["path"] == name).unwrap()["content"].as_str().unwrap();
@@ -216,7 +216,7 @@ fn ignition_installs_binary_units_and_presets() {
     let url = format!("http://{}/corediscover", serve(content));
     let spec = Spec { binary: format!("url={url},sha512={digest}").parse().unwrap(), ..Spec::default() };
     let work = tempfile::tempdir().unwrap();
-    let root = apply(work.path(), &ignition(&spec.clone().into(), Version::default()).unwrap());
+    let root = apply(work.path(), &ignition(&spec, Version::default()).unwrap());
     assert_eq!(fs::read(root.join("opt/bin/corediscover")).unwrap(), content);
     let mode = fs::metadata(root.join("opt/bin/corediscover")).unwrap().permissions();
     assert_eq!(std::os::unix::fs::PermissionsExt::mode(&mode) & 0o7777, 0o755);
@@ -290,7 +290,7 @@ fn systemd_rates_service_exposure_as_low() {
     let dir = tempfile::tempdir().unwrap();
     for spec in specs() {
         for (name, limit) in limits {
-            let text = full_unit_files(&spec, Manager::Systemd)
+            let text = unit_files(&spec, Manager::Systemd)
                 .unwrap()
                 .into_iter()
                 .find(|file| file.name == name)
@@ -314,7 +314,7 @@ fn compose_accepts_every_variant() {
     let file = dir.path().join("compose.yaml");
     let mut seen = Vec::new();
     for spec in specs() {
-        let text = explain(&compose(&spec.base).unwrap());
+        let text = explain(&compose(&spec).unwrap());
         // Most binary sources produce the same image, so skip duplicates.
         if seen.contains(&text) {
             continue;
@@ -348,7 +348,7 @@ fn compose_accepts_every_variant() {
 /// Installs the extension in a temporary root, merges it with systemd-sysext, and lists the files in that
 /// root's `/usr`.
 fn merged(spec: &Spec, host: &Host, os_release: &str) -> String {
-    merged_files(sysext(&spec.clone().into(), host).unwrap(), os_release)
+    merged_files(sysext(spec, host, None).unwrap(), os_release)
 }
 
 fn merged_files(files: Vec<OutputFile>, os_release: &str) -> String {
@@ -377,7 +377,7 @@ fn systemd_merges_the_extension_only_on_its_target_system() {
     let debian = "ID=debian\nVERSION_ID=12\n";
     let spec = Spec::default();
     let there = merged(&spec, &Host::default(), flatcar);
-    for file in sysext(&spec.clone().into(), &Host::default()).unwrap() {
+    for file in sysext(&spec, &Host::default(), None).unwrap() {
         let path = file.path.strip_prefix("usr/").unwrap();
         assert!(there.lines().any(|line| line == path), "{path} is not in: {there}");
     }
@@ -388,7 +388,7 @@ fn systemd_merges_the_extension_only_on_its_target_system() {
 #[test]
 fn systemd_merges_the_extension_only_on_its_architecture() {
     for architecture in Architecture::ALL {
-        let files = sysext_for(&Spec::default().into(), &Host::default(), Some(architecture)).unwrap();
+        let files = sysext(&Spec::default(), &Host::default(), Some(architecture)).unwrap();
         let there = merged_files(files, "ID=flatcar\nSYSEXT_LEVEL=1.0\n");
         let is_own = architecture.name() == std::env::consts::ARCH;
         assert_eq!(there.contains("corediscover-agent.service"), is_own, "{architecture}: {there}");
@@ -401,7 +401,7 @@ fn systemd_accepts_extension_units_without_warnings() {
     for spec in specs() {
         let mut verify = Command::new("systemd-analyze");
         verify.args(["verify", "--man=no"]).env("SYSTEMD_LOG_LEVEL", "info");
-        for file in sysext(&spec, &Host::default()).unwrap() {
+        for file in sysext(&spec, &Host::default(), None).unwrap() {
             let text = file.text.replace("/usr/bin/corediscover ", &format!("{} ", binary().display()));
             let path = put(dir.path(), Path::new(&file.path).file_name().unwrap().to_str().unwrap(), &text);
             if path.extension().is_some_and(|extension| extension == "service") {
@@ -419,7 +419,7 @@ fn ruby_and_vagrant_accept_every_variant() {
     for spec in specs() {
         for machines in ["1", "9"] {
             let machines: Machines = machines.parse().unwrap();
-            let files = vagrant(&spec, machines).unwrap();
+            let files = vagrant(&spec, machines, None).unwrap();
             let text = &files[0].text;
             // Most settings only affect the units.
             if seen.contains(text) {

@@ -14,6 +14,7 @@ mod manual;
 mod openssh;
 mod preparation;
 mod reach;
+mod releases;
 mod renamed;
 mod rights;
 mod secure;

@@ -187,20 +187,6 @@ fn cluster_key_is_generated_and_copied_to_joining_machines() {
     });
     assert_eq!(site.ssh(3, &["cat", "/run/corediscover-next-key"]), key);
     assert_eq!(site.ssh(3, &["stat", "-c", "%a", "/run/corediscover-next-key"]), "600\n");
-    // A binary that lacks this command, such as release 0.1, must be upgraded first.
-    let upgrade = |stderr: &str| {
-        let (before, _) = stderr.split_once("clusters cannot be merged").unwrap();
-        before.lines().find_map(|line| Some(line.split_once("; upgrade it first: ")?.1.to_owned()))
-    };
-    assert_eq!(upgrade(&site.up(4, &[]).2), None);
-    let lone = &site.machines[3];
-    std::fs::rename(lone.path("opt/bin/corediscover"), lone.path("opt/bin/new")).unwrap();
-    let old = "#!/bin/sh\ncase \"$*\" in 'operator reset'*) exit 2 ;; esac\nexec /opt/bin/new \"$@\"\n";
-    lone.put("opt/bin/corediscover", old, 0o755);
-    let line = upgrade(&site.up(4, &[]).2).unwrap();
-    let (code, _, stderr) = site.run_shell(&line);
-    assert!(code == 0 && stderr.contains("10.77.0.4: installed the binary\n"), "{line}: {stderr}");
-    assert_eq!(upgrade(&site.up(4, &[]).2), None);
 }
 
 #[test]
@@ -413,15 +399,15 @@ fn new_binary_is_installed_everywhere_and_agents_restart_sequentially() {
         site.machines[0].put(&format!("system/{unit}"), "[Service]\nExecStart=/bin/sleep 1000\n", 0o644);
         site.machines[0].put(&format!("lib/state/{unit}.pid"), "1\n", 0o644);
     }
-    // A masked unit is empty, and needs no upgrade.
-    site.machines[1].put("system/corediscover-proxy.service", "", 0o644);
+    // The proxy of a machine that release 0.4 set up depends on this drop-in.
+    let (drop_in, settings) =
+        ("system/corediscover-proxy.service.d/corediscover-upgrade.conf", "[Service]\nKillMode=process\n");
+    site.machines[0].put(drop_in, settings, 0o644);
     // The next run resumes the interrupted upgrade.
     let (code, again, stderr) = site.up(3, &["--binary", &other]);
     assert_eq!((code, again), (0, stdout), "{stderr}");
-    assert_eq!(stderr.matches(": nothing to change\n").count(), 2, "{stderr}");
-    // The simulated proxy's unit looks like that of an earlier release.
-    let drop_in = site.machines[0].read("system/corediscover-proxy.service.d/corediscover-upgrade.conf");
-    assert!(drop_in.contains("KillMode=process"), "{drop_in}");
+    assert_eq!(stderr.matches(": nothing to change\n").count(), 3, "{stderr}");
+    assert_eq!(site.machines[0].read(drop_in), settings);
     let restarted: Vec<&str> = stderr.lines().filter(|line| line.ends_with(": restarted")).collect();
     assert_eq!(restarted, ["10.77.0.1: restarted", "10.77.0.2: restarted", "10.77.0.3: restarted"]);
     let log = site.machines[0].read("lib/systemctl.log");

@@ -42,6 +42,9 @@ pub fn run(machines: &MachineOptions, options: &Options, output: &mut dyn Consol
     let all: Vec<usize> = (0..fleet.machines.len()).collect();
     let inspect = |_, machine: &Machine| -> anyhow::Result<(Value, bool)> {
         machine.check_root()?;
+        if machine.has_agent() {
+            machine.check_release(machine.program())?;
+        }
         // A hung agent reports no status. That is not an error here; `uninstall` decides later whether to
         // proceed.
         Ok((machine.cluster_status().unwrap_or_default(), machine.can_uninstall()?))
@@ -57,7 +60,7 @@ pub fn run(machines: &MachineOptions, options: &Options, output: &mut dyn Consol
     }
     let receivers = fleet.machines.iter().zip(can_uninstall).filter(|(_, can)| !*can);
     binaries.require(receivers.map(|(machine, _)| machine))?;
-    // A configuration file can override the name in the unit. Agents of release 0.2 do not report their name.
+    // A configuration file can override the name in the unit. An agent that is down reports none.
     let name = |(machine, status): (&Machine, &Value)| {
         status["node"].as_str().map_or_else(|| machine.survey.node_name(), str::to_owned)
     };

@@ -22,12 +22,12 @@ pub(in crate::commands) struct Entry {
     /// The scheduler's cluster id; empty for a cluster without the scheduler.
     #[serde(rename = "ID")]
     pub(in crate::commands) id: String,
-    /// The cluster id of the agents, which identifies a cluster without the scheduler. Release 0.4 ignores and omits it.
+    /// The cluster id of the agents, which identifies a cluster without the scheduler. Files of release 0.4 lack it.
     #[serde(rename = "AgentClusterID", skip_serializing_if = "String::is_empty")]
     pub(in crate::commands) agent_cluster_id: String,
     /// `[user@]host[:port]`, by machine-id.
     pub(in crate::commands) machines: BTreeMap<String, String>,
-    /// The node names, by machine-id, also of the members that have no host here. Release 0.4 ignores and omits them.
+    /// The node names, by machine-id, also of the members that have no host here. Files of release 0.4 lack them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(in crate::commands) nodes: BTreeMap<String, String>,
     /// The hosts of the machines that have left, by node name. A client also leaves while it reboots, and must then be found

@@ -78,10 +78,10 @@ fn check_extended_rules(cluster: &Cluster<'_>, submissions: &[Submission]) -> an
         if let Some(node) = adopt.iter().find(|node| !inventories.contains_key(*node)) {
             return Err(fault(
                 format!(
-                    "cannot adopt {}: the executor on {node} is stopped, or too old for its rules",
+                    "cannot adopt {}: the executor on {node} is stopped, or has not reported yet",
                     unit.name
                 ),
-                "start or upgrade it with `corediscover fleet up --binary FILE`",
+                "start it with `corediscover fleet up`, and run the command again",
             ));
         }
     }

@@ -64,7 +64,7 @@ impl AddressTest<'_> {
             Some(binary) => machine.stage(binary.content()).ok()?,
             None => machine.program(),
         };
-        // This ends the listener of an interrupted run, and fails with the binary of an earlier release.
+        // This ends the listener of an interrupted run.
         request::<()>(machine, program, &Request::Stop).ok().map(|()| program)
     }
 

@@ -8,7 +8,6 @@ use corediscover_provision::model::wan::{FIREWALL_HINT, Wan};
 
 use super::protection::ADD_KEY;
 use crate::Machine;
-use crate::commands::binaries::Binary;
 use crate::commands::connected::Fleet;
 use crate::commands::formed::until_formed;
 use crate::model::formation::{Expected, Facts, Plan};
@@ -16,8 +15,6 @@ use crate::model::formation::{Expected, Facts, Plan};
 /// The cluster's WAN settings, and the machines that do not have them yet.
 pub(super) struct Federation {
     wan: Wan,
-    /// Whether the command line has any WAN flag.
-    is_requested: bool,
     /// The machines that get the settings before their agent starts.
     stopped: Vec<usize>,
     /// The machines whose agent has to restart.
@@ -33,7 +30,6 @@ impl Federation {
         // A machine that is being added may still have the settings of another cluster.
         let members = facts.iter().zip(&plan.parts).filter(|(_, part)| is_new || part.becomes.is_none());
         let stored = members.map(|(facts, _)| &facts.wan).find(|wan| **wan != Wan::default());
-        let is_requested = flags != Wan::default();
         let wan = flags.over(stored.cloned().unwrap_or_default());
         let outdated: Vec<usize> = (0..facts.len()).filter(|number| facts[*number].wan != wan).collect();
         if wan.federates() && !has_key && !outdated.is_empty() {
@@ -43,40 +39,7 @@ impl Federation {
             ));
         }
         let (running, stopped) = outdated.into_iter().partition(|number| facts[*number].runs);
-        Ok(Self { wan, is_requested, stopped, running })
-    }
-
-    /// Rejects WAN flags if a machine's binary would ignore them. Without the flags it only warns, so that a
-    /// downgrade stays possible.
-    pub(super) fn check_binaries(
-        &self,
-        fleet: &Fleet,
-        keeps: &[bool],
-        uploads: &[Option<&Binary>],
-        output: &mut dyn Console,
-    ) -> anyhow::Result<()> {
-        if self.wan == Wan::default() {
-            return Ok(());
-        }
-        for ((machine, keeps), upload) in fleet.machines.iter().zip(keeps).zip(uploads) {
-            let is_supported = if *keeps {
-                machine.supports_wan()?
-            } else {
-                upload.is_some_and(|binary| binary.supports_wan)
-            };
-            if is_supported {
-                continue;
-            }
-            let problem = format!("the binary for {} is too old for federation", machine.target.name);
-            if self.is_requested {
-                return Err(fault(
-                    format!("nothing was changed: {problem}"),
-                    "pass this release or a later one with --binary",
-                ));
-            }
-            output.note(&format!("warning: {problem}, and ignores the cluster's WAN settings"));
-        }
-        Ok(())
+        Ok(Self { wan, stopped, running })
     }
 
     pub(super) fn restarts_agents(&self) -> bool {

@@ -14,7 +14,8 @@ use super::uploads::Uploads;
 use crate::Machine;
 use crate::commands::connected::Fleet;
 use crate::commands::formed::until_formed;
-use crate::model::formation::{Expected, Facts, is_newer};
+use crate::model::formation::{Expected, Facts};
+use crate::model::release::is_newer;
 use crate::up::{InstallReport, Units};
 
 /// The summary for a machine that already has its binary and units.
@@ -57,7 +58,7 @@ impl Installation<'_> {
             }
             // An existing proxy keeps its mode, because clients may depend on the routes by name.
             if wants_proxy[at] && !facts[at].has_proxy() && self.runs_applications {
-                machine.restrict_proxy(uploads.keeps[at])?;
+                machine.restrict_proxy()?;
             }
             machine.set_up(uploads.content(at), uploads.keeps[at], &units[at], &facts[at])
         };

@@ -38,7 +38,7 @@ use self::network::NetworkRollout;
 pub use self::preparation::Consent;
 use self::preparation::Preparation;
 use self::protection::{Protection, cluster_key, with_given_key};
-use self::refusal::{copy_next_key, refused, upgrade_first};
+use self::refusal::{copy_next_key, refused};
 use self::restore::Restore;
 use self::units::{UnitChoices, inherit, units};
 use self::uploads::Uploads;
@@ -52,6 +52,7 @@ use super::scheduled::setup;
 use crate::Machine;
 use crate::model::addresses::{AddressChoice, InvalidChoice};
 use crate::model::formation::{self, Expected, Facts, Part, Plan, Refusal, RequestedSettings};
+use crate::release::unsupported_release;
 
 /// Restores the volumes that wait for their data, within a timeout for each step. The crate `apps` implements it, and depends
 /// on this one.
@@ -92,6 +93,7 @@ pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Con
     let mut fleet = members::reach(machines, &options, output)?;
     let all: Vec<usize> = (0..fleet.machines.len()).collect();
     let (mut facts, rings) = read_state(&mut fleet, &all, output)?;
+    check_releases(&facts)?;
     AddressChoice::apply(&options.advertise, &mut facts).map_err(invalid_choice)?;
     restore.iter().try_for_each(|restore| restore.check(&fleet, &facts))?;
     check_acme(&options, &facts)?;
@@ -106,16 +108,15 @@ pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Con
     }
     let wants_proxy = |number: usize| options.proxy || (inherited.proxy && is_new[number]);
     let uploads = Uploads::choose(&binaries, &fleet, &plan, &facts, output)?;
-    let key = choose_key(&plan, rings, &uploads, options.key.take(), &options)?;
+    let key = cluster_key(&plan, rings, options.encrypt || !options.no_encrypt)?;
+    let key = with_given_key(&plan, key, options.key.take())?;
     let federation = Federation::choose(options.wan.clone(), &plan, &facts, key.is_some())?;
-    federation.check_binaries(&fleet, &uploads.keeps, &uploads.binaries, output)?;
     let command = machines.command_for(&options.hosts, &["secure"]);
     let protection = Protection::choose(&plan, &facts, options.secure, key, command)?;
-    protection.check(uploads.all(|binary| binary.supports_secure), options.no_encrypt)?;
+    protection.check(options.no_encrypt)?;
     let to_upload = uploads.received();
     let joining = members::joining(&fleet, &is_new)?;
-    let network =
-        NetworkRollout::prepare(&mut fleet, options.network, &plan, &joining, |at| to_upload[at], output)?;
+    let network = NetworkRollout::prepare(&mut fleet, options.network, &plan, &joining, output)?;
     let proxies: Vec<bool> = all.iter().map(|at| wants_proxy(*at) || facts[*at].has_proxy()).collect();
     let runs_applications = options.apps || inherited.only_routes;
     let preparation = Preparation {
@@ -135,7 +136,6 @@ pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Con
     }
     let units_for = |(number, facts): (usize, &Facts)| {
         let choices = UnitChoices {
-            reads_file: uploads.binaries[number].is_some_and(|binary| binary.reads_file),
             proxy: wants_proxy(number),
             client: &inherited.client,
             protection: &protection,
@@ -188,17 +188,11 @@ pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Con
     completion.run(&mut fleet, machines, &options, output)
 }
 
-/// The cluster key that new machines get, if any.
-fn choose_key(
-    plan: &Plan,
-    rings: Vec<Option<KeyRing>>,
-    uploads: &Uploads<'_>,
-    given: Option<ClusterKey>,
-    options: &Options,
-) -> anyhow::Result<Option<ClusterKey>> {
-    let supports_keys = uploads.all(|binary| binary.supports_keys);
-    let key = supports_keys.then(|| cluster_key(plan, rings, options.encrypt || !options.no_encrypt));
-    with_given_key(plan, key.transpose()?.flatten(), given)
+/// Refuses the members that have to be upgraded with another release first.
+fn check_releases(facts: &[Facts]) -> anyhow::Result<()> {
+    let unsupported = facts.iter().filter(|facts| facts.has_unsupported_release());
+    let names: Vec<&str> = unsupported.map(|facts| facts.name.as_str()).collect();
+    if names.is_empty() { Ok(()) } else { Err(unsupported_release(&names)) }
 }
 
 /// Saves a snapshot if the command is about to replace the binary of a member.
@@ -257,7 +251,6 @@ fn first_plan(
         }
         let targets = fleet.targets();
         copy_next_key(fleet, &refusal, facts, rings, output)?;
-        upgrade_first(fleet, &refusal, facts, (machines, &targets), output);
         Err(refused(refusal, machines, &targets))
     })
 }

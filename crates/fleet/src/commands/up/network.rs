@@ -9,7 +9,6 @@ use corediscover_network::model::status::{Problem, Status};
 use corediscover_provision::model::network::{INSECURE_WARNING, NetworkOptions};
 
 use crate::Machine;
-use crate::commands::binaries::Binary;
 use crate::commands::connected::Fleet;
 use crate::commands::formed::retry_until;
 use crate::model::container_network::{self, NetworkFacts, NetworkPlan, Step};
@@ -26,14 +25,12 @@ pub(super) struct NetworkRollout {
 }
 
 impl NetworkRollout {
-    /// Plans the changes and checks that they are possible, without changing any machine. `upload` returns the binary
-    /// that a machine will receive.
-    pub(super) fn prepare<'a>(
+    /// Plans the changes and checks that they are possible, without changing any machine.
+    pub(super) fn prepare(
         fleet: &mut Fleet,
         flags: NetworkOptions,
         cluster: &Plan,
         joining: &[usize],
-        upload: impl Fn(usize) -> Option<&'a Binary>,
         output: &mut dyn Console,
     ) -> anyhow::Result<Self> {
         let member = cluster.parts.iter().position(|part| part.becomes.is_none());
@@ -52,7 +49,6 @@ impl NetworkRollout {
         );
         let complete = |(number, facts): (usize, NetworkFacts)| NetworkFacts {
             is_new: cluster.parts[number].becomes.is_some() || joining.contains(&number),
-            is_supported: upload(number).map_or(facts.is_supported, Binary::supports_network),
             ..facts
         };
         let machines: Vec<NetworkFacts> = read.into_iter().map(complete).collect();

@@ -14,6 +14,7 @@ use crate::commands::binaries::Binary;
 use crate::commands::connected::Fleet;
 use crate::model::addresses::{GOSSIP, Participant, Port, RPC};
 use crate::model::formation::{Facts, Plan};
+use crate::model::release::{OLDEST_SUPPORTED, is_unsupported};
 use crate::model::software::{Features, System};
 use crate::{Machine, on_all};
 
@@ -82,6 +83,7 @@ impl Preparation<'_> {
         if adds_machines {
             firewalls.warn_about_absent(&fleet.down, facts, output);
         }
+        self.check_named_binaries(fleet)?;
         let participants = Participant::all(facts, self.plan);
         firewalls.open(fleet, facts, &participants, output)?;
         let test = AddressTest { fleet, facts, uploads: self.uploads, ports: &ports, firewalls: &firewalls };
@@ -108,6 +110,28 @@ impl Preparation<'_> {
             facts.advertise = Some(address);
         }
         Ok(firewalls)
+    }
+
+    /// Refuses a file of `--binary` whose release is not supported. The machines run it, because this computer may have
+    /// another architecture. The installation uses the uploaded copies, and reports why an upload has failed.
+    fn check_named_binaries(&self, fleet: &Fleet) -> anyhow::Result<()> {
+        let receivers: Vec<_> = fleet.machines.iter().zip(self.uploads.iter().copied()).collect();
+        let describe_unsupported = |&(machine, binary): &(&Machine, Option<&Binary>)| {
+            let binary = binary?;
+            let path = binary.named.as_ref()?;
+            let version = machine.version_of(machine.stage(binary.content()).ok()?).ok()??;
+            is_unsupported(&version).then(|| format!("{} is corediscover {version}", path.display()))
+        };
+        let Some(problem) = on_all(&receivers, describe_unsupported, |_, _| {}).into_iter().flatten().next()
+        else {
+            return Ok(());
+        };
+        // A remaining copy does no harm, and the next run replaces it.
+        drop(on_all(&fleet.machines, Machine::discard_staged, |_, _| {}));
+        Err(fault(
+            format!("nothing was changed: {problem}, which is older than release {OLDEST_SUPPORTED}"),
+            format!("pass release {OLDEST_SUPPORTED} or later with --binary"),
+        ))
     }
 
     fn is_new(&self, number: usize) -> bool {

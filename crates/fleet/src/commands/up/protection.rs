@@ -38,15 +38,8 @@ impl Protection {
         Ok(Self { mode, key, command })
     }
 
-    /// Checks that machines can be set up in this mode. `is_supported` is whether all binaries to install have
-    /// secure mode.
-    pub(super) fn check(&self, is_supported: bool, no_encrypt: bool) -> anyhow::Result<()> {
-        if self.mode != SecurityMode::Off && !is_supported {
-            return Err(fault(
-                "nothing was changed: the binary to install is too old for secure mode",
-                "pass release 0.3 or later with --binary",
-            ));
-        }
+    /// Checks that machines can be set up in this mode.
+    pub(super) fn check(&self, no_encrypt: bool) -> anyhow::Result<()> {
         if self.mode == SecurityMode::On && (no_encrypt || self.key.is_none()) {
             return Err(fault(
                 "nothing was changed: the machines of a secured cluster must use the cluster key",
@@ -116,7 +109,7 @@ pub(super) fn with_given_key(
         )),
         (None, Some(_)) => Err(fault(
             "nothing was changed: --key-file does not apply, because this cluster does not use a key",
-            if is_new { "pass release 0.2 or later with --binary" } else { ADD_KEY },
+            if is_new { "omit --key-file" } else { ADD_KEY },
         )),
     }
 }

@@ -66,26 +66,3 @@ pub(super) fn copy_next_key(
     ));
     Ok(())
 }
-
-/// If the machines belong to two clusters, and the binary of the machine that has to move is too old for the
-/// suggested `operator reset` command, prints how to upgrade it.
-pub(super) fn upgrade_first(
-    fleet: &mut Fleet,
-    refusal: &Refusal,
-    facts: &[Facts],
-    (machines, chosen): (&MachineOptions, &SelectedMachines),
-    output: &mut dyn Console,
-) {
-    let Some(SuggestedMove { lone: number, .. }) = suggested_move(refusal, facts) else { return };
-    let lone = &facts[number].name;
-    let results = fleet.on(&[number], |_, machine| machine.can_move(), |_| None, output);
-    if results.iter().all(|(_, can)| *can) {
-        return;
-    }
-    let target = chosen.targets.iter().find(|target| target.name == *lone);
-    let line = target.and_then(|target| machines.up_alone(target)).map(|line| format!(": {line}"));
-    output.note(&format!(
-        "{lone}: its binary is too old for the command below; upgrade it first{}",
-        line.unwrap_or_default()
-    ));
-}

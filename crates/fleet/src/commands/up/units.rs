@@ -13,7 +13,7 @@ use corediscover_provision::model::in_force::InForce;
 use corediscover_provision::model::spec::DnsPort;
 use corediscover_provision::model::system::Systemd;
 use corediscover_provision::model::units::{
-    AGENT, Manager, Place, REGISTRATOR, UnitFile, has_use, unit_files, unit_files_at,
+    AGENT, Manager, Place, REGISTRATOR, UnitFile, has_use, member_unit_files, unit_files_at,
 };
 use corediscover_provision::model::{Spec, tokens};
 use corediscover_resolver::model::PORTS_SINCE;
@@ -50,8 +50,6 @@ pub(super) fn inherit(
 /// The choices that determine one machine's units, beyond the plan.
 #[derive(Clone, Copy)]
 pub(super) struct UnitChoices<'a> {
-    /// Whether the machine's binary supports the settings file.
-    pub(super) reads_file: bool,
     pub(super) proxy: bool,
     /// The addresses of the agent's API.
     pub(super) client: &'a [IpAddr],
@@ -69,7 +67,7 @@ pub(super) fn units(
     choices: UnitChoices<'_>,
     output: &mut dyn Console,
 ) -> anyhow::Result<Units> {
-    let UnitChoices { reads_file, proxy, client, protection, has_dns_port } = choices;
+    let UnitChoices { proxy, client, protection, has_dns_port } = choices;
     let part = &plan.parts[number];
     let spec = Spec {
         fleet: false,
@@ -93,7 +91,7 @@ pub(super) fn units(
         let file = Draft { secure: None, ..facts.settings.clone() };
         let is_in_file = file != Draft::default() && settings.needs_resolver_for_containers();
         let InForce { domain, dns_port, client, .. } = if is_in_file { InForce::default() } else { settings };
-        let files = unit_files(&Spec { domain, dns_port, client, ..spec }, Manager::Systemd)?;
+        let files = member_unit_files(&Spec { domain, dns_port, client, ..spec })?;
         let is_lacking =
             |unit: &UnitFile| unit.name != AGENT && has_use(unit) && !facts.units.contains(&unit.name);
         let lacking: Vec<UnitFile> = files.into_iter().chain(tokens_unit).filter(is_lacking).collect();
@@ -117,7 +115,7 @@ pub(super) fn units(
         facts.resolved && (facts.selinux || facts.systemd.is_some_and(|version| version < PORTS_SINCE));
     let dns_port = if needs_standard_port && !has_dns_port { DnsPort::STANDARD } else { dns_port };
     let settings = InForce { domain, dns_port, client: client.to_vec(), secure };
-    let is_in_file = reads_file && (client.is_empty() || settings.needs_resolver_for_containers());
+    let is_in_file = client.is_empty() || settings.needs_resolver_for_containers();
     let InForce { domain, dns_port, client, .. } =
         if is_in_file { InForce::default() } else { settings.clone() };
     let spec = Spec {
@@ -136,5 +134,5 @@ pub(super) fn units(
     let mut units: Vec<UnitFile> = unit_files_at(&spec, place)?.into_iter().filter(has_use).collect();
     // A secure spec includes this unit. During an audit, the machine needs the unit but not `-secure`.
     units.extend(tokens_unit.filter(|_| !secure));
-    Ok(Units::All { units, settings: reads_file.then_some(settings), key: key.cloned() })
+    Ok(Units::All { units, settings, key: key.cloned() })
 }

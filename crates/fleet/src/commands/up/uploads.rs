@@ -2,9 +2,7 @@
 
 use corediscover_base::version::VERSION;
 use corediscover_host::console::Console;
-use corediscover_host::hint::fault;
 use corediscover_provision::model::binary::BINARY_PATH;
-use corediscover_provision::model::in_force::FILE;
 
 use crate::Machine;
 use crate::commands::binaries::{Binaries, Binary};
@@ -19,7 +17,7 @@ pub(super) struct Uploads<'a> {
 }
 
 impl<'a> Uploads<'a> {
-    /// Fails if a machine has no binary, or would get one that does not support its settings.
+    /// Fails if a machine has no binary.
     pub(super) fn choose(
         available: &'a Binaries,
         fleet: &Fleet,
@@ -36,20 +34,6 @@ impl<'a> Uploads<'a> {
         let uploads = Self { keeps: binaries.iter().copied().enumerate().map(keeps_own).collect(), binaries };
         available.require(uploads.receivers().map(|number| &fleet.machines[number]))?;
         available.check_used(&fleet.machines, output)?;
-        let loses_settings = |&number: &usize| {
-            let is_open = fleet.machines[number].survey.settings.secure == Some(false);
-            uploads.binaries[number].is_some_and(|binary| {
-                (!binary.reads_file && facts[number].needs_file()) || (!binary.supports_secure && is_open)
-            })
-        };
-        if let Some(name) = uploads.receivers().find(loses_settings).map(|number| &facts[number].name) {
-            return Err(fault(
-                format!(
-                    "nothing was changed: this binary does not support the settings file {FILE} on {name}"
-                ),
-                "use a newer release, or move these settings into the machine's units as flags and remove the file",
-            ));
-        }
         if let Some(warning) = token_warning(facts, |number| !uploads.keeps[number]) {
             output.note(&warning);
         }
@@ -63,11 +47,6 @@ impl<'a> Uploads<'a> {
     /// The binary that each machine will receive.
     pub(super) fn received(&self) -> Vec<Option<&'a Binary>> {
         self.binaries.iter().zip(&self.keeps).map(|(binary, keeps)| binary.filter(|_| !keeps)).collect()
-    }
-
-    /// Whether every binary that is uploaded has a feature.
-    pub(super) fn all(&self, has_feature: impl Fn(&Binary) -> bool) -> bool {
-        self.received().into_iter().flatten().all(has_feature)
     }
 
     /// The content of a machine's binary; empty if there is none.

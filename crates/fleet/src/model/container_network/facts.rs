@@ -22,8 +22,6 @@ pub(crate) struct NetworkFacts {
     /// Whether the network's unit or state exists.
     pub(crate) is_installed: bool,
     pub(crate) is_enabled: bool,
-    /// Whether the binary has the command `network`.
-    pub(crate) is_supported: bool,
     /// The settings in the unit.
     pub(crate) options: NetworkOptions,
     /// The settings of the network that the machine has joined.
@@ -42,7 +40,6 @@ impl NetworkFacts {
             is_new: false,
             is_installed: report.has("state") || !report.text("unit").is_empty(),
             is_enabled: report.has("enabled"),
-            is_supported: report.has("supported"),
             options: NetworkOptions::from_unit(&report.text("unit")),
             joined: status.settings,
             missing: missing_prerequisites(&report),

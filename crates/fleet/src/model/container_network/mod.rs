@@ -76,14 +76,6 @@ pub(crate) fn plan(
     let mut obstacles = Vec::new();
     for (machine, step) in machines.iter().zip(&steps) {
         let reasons = match step {
-            Step::Keep | Step::Remove if !machine.is_supported => vec![
-                "the binary has no container network; pass a newer one with --binary. Before a downgrade, run \
-                 `fleet up --no-network` with the newer binary"
-                    .to_owned(),
-            ],
-            Step::Install(_) if !machine.is_supported => {
-                vec!["the binary has no container network; pass a newer one with --binary".to_owned()]
-            }
             Step::Install(_) => machine.obstacles(settings.range),
             // A problem of the running network must not prevent an upgrade, so it is reported afterwards.
             Step::Skip | Step::Keep | Step::Remove => Vec::new(),

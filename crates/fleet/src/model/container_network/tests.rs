@@ -5,7 +5,7 @@ use corediscover_provision::model::spec_file;
 use super::{NetworkFacts, NetworkOptions, Settings, Step, plan};
 use crate::model::probe::output_of;
 
-const READY: &str = "supported iproute2 iptables module";
+const READY: &str = "iproute2 iptables module";
 
 fn machine(flags: &str, routes: &str) -> NetworkFacts {
     let fields: Vec<_> = flags.split(' ').map(|flag| (flag, "")).chain([("routes", routes)]).collect();
@@ -17,7 +17,7 @@ fn member(settings: &str) -> NetworkFacts {
 }
 
 fn options(text: &str) -> NetworkOptions {
-    spec_file::read_full(text).unwrap().network
+    spec_file::read(text).unwrap().network
 }
 
 #[test]
@@ -51,7 +51,6 @@ fn missing_prerequisites_are_named() {
     for (present, instead, reason) in [
         ("module", "module podman", "Podman"),
         ("module", "none", "the kernel has no WireGuard, and wireguard-go needs /dev/net/tun"),
-        ("supported", "none", "the binary has no"),
     ] {
         let machines = [machine(&READY.replace(present, instead), "")];
         let refusal = plan(options("network: true"), None, &machines).unwrap_err();

@@ -11,6 +11,7 @@ use corediscover_provision::model::proxy::PROXY;
 use corediscover_provision::model::wan::Wan;
 
 use crate::model::networks::Networks;
+use crate::model::release::is_unsupported;
 
 /// First comment in units that `fleet up` has written.
 pub const HEAD: &str = "Written by corediscover fleet up for this machine.";
@@ -58,6 +59,8 @@ pub struct Facts {
     pub restarting: Vec<&'static str>,
     /// Version of the installed binary; `None` if it is missing or does not run.
     pub version: Option<String>,
+    /// Version of the running agent, which differs from the binary's during an unfinished upgrade.
+    pub agent_version: Option<String>,
     /// The live members, according to its agent.
     pub members: Vec<MemberView>,
     /// Its cluster, according to its agent or else its data directory.
@@ -71,7 +74,7 @@ pub struct Facts {
     pub runs: bool,
     /// Whether its agent rejects root's commands unless they are given an ACL token.
     pub denies: bool,
-    /// The mode that its agent enforces; `None` if the agent is down or too old.
+    /// The mode that its agent enforces; `None` if the agent is down.
     pub security: Option<SecurityMode>,
     /// Whether its agent or another unit of ours runs an older binary than the installed one, and so has to be restarted.
     pub stale: bool,
@@ -115,11 +118,10 @@ impl Facts {
         Ok(InForce::of(self.unit.as_deref().unwrap_or_default())?.under(&self.settings))
     }
 
-    /// Whether the settings file changes the effective settings. If so, the machine cannot be downgraded to a
-    /// release that does not read that file.
-    pub fn needs_file(&self) -> bool {
-        let without = InForce::of(self.unit.as_deref().unwrap_or_default()).unwrap_or_default();
-        without.clone().under(&self.settings).pairs() != without.pairs()
+    /// Whether it is a member whose binary or running agent is from a release that is not supported.
+    pub(crate) fn has_unsupported_release(&self) -> bool {
+        self.is_ours()
+            && self.version.iter().chain(&self.agent_version).any(|version| is_unsupported(version))
     }
 
     pub(super) fn is_server(&self) -> bool {

@@ -10,7 +10,6 @@ use super::{Facts, Plan};
 
 /// The changes that an operator has made to a machine's units.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Customisation {
     /// The paths of the operator's drop-ins, and the names of enabled units that `fleet up` never installs.
     pub additions: BTreeSet<String>,
@@ -19,7 +18,6 @@ pub struct Customisation {
 
 /// The options that new machines get without a flag.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Inheritance {
     pub proxy: bool,
     /// Whether a member's proxy derives no routes from the names of services.

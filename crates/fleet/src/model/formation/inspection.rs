@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use corediscover_base::names::ClusterId;
+use corediscover_base::version::own_version;
 use corediscover_catalog::acl::SecurityStatus;
 use corediscover_doctor::model::docker::make_group;
 use corediscover_provision::model::proxy::PROXY;
@@ -15,6 +16,7 @@ use super::facts::{Facts, MemberView};
 use super::prerequisites::DOCKER_SOCKET;
 use crate::model::networks::Networks;
 use crate::model::probe::{self, Report, property};
+use crate::model::release::parse_version;
 
 /// Shell script that runs as root on a machine and prints its state for [`Facts::read`].
 pub const SCRIPT: &str = probe::script!("formation.sh");
@@ -67,7 +69,11 @@ impl Facts {
         if let Some(name) = report.text("node-name").lines().find(|line| is_own && !line.is_empty()) {
             name.clone_into(&mut self.hostname);
         }
-        self.cluster = gossiped_cluster(&members, &self.hostname).or_else(|| saved_cluster(&bootstrap));
+        let own = elements(&members).find(|member| member["name"] == self.hostname);
+        let own_tag = |name: &str| own?["tags"][name].as_str();
+        self.agent_version = own_tag("build").map(|build| own_version(build).to_owned());
+        self.cluster =
+            own_tag("cluster").and_then(|id| id.parse().ok()).or_else(|| saved_cluster(&bootstrap));
         self.remembers = elements(&peers["data"]).filter_map(ip_of).collect();
         self.members = elements(&members).filter_map(live_member).collect();
     }
@@ -75,8 +81,7 @@ impl Facts {
     fn read_agent(&mut self, report: &Report<'_>) {
         let security = serde_json::from_str::<SecurityStatus>(&report.text("security"));
         self.security = security.ok().map(|status| status.mode);
-        // The output has the form `corediscover 0.1.0 (compatible with …)`.
-        self.version = report.text("version").split_whitespace().nth(1).map(str::to_owned);
+        self.version = parse_version(&report.text("version")).map(str::to_owned);
         self.runs = report.has("agent");
         self.denies = report.has("denies");
         self.stale = report.has("stale-agent") || !report.text("stale-units").is_empty();
@@ -123,12 +128,6 @@ fn is_down(properties: &str) -> bool {
         "inactive" => !was_skipped,
         _ => false,
     }
-}
-
-/// The cluster in the machine's own row of `members --json`.
-fn gossiped_cluster(members: &Value, hostname: &str) -> Option<ClusterId> {
-    let own = elements(members).find(|member| member["name"] == hostname)?;
-    own["tags"]["cluster"].as_str()?.parse().ok()
 }
 
 /// The cluster in the agent's bootstrap record. An accepted proposal applies only once its cluster has formed.

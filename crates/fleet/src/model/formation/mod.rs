@@ -29,7 +29,7 @@ use corediscover_provision::model::units::AGENT;
 pub use self::facts::{Facts, HEAD, MemberView};
 pub use self::inheritance::{Customisation, Inheritance};
 pub use self::inspection::SCRIPT;
-pub use self::program::{is_newer, keeps_program};
+pub use self::program::keeps_program;
 pub use self::refusal::Refusal;
 pub use self::security::security_mode;
 pub use self::settings::{RequestedSettings, Settings};

@@ -1,6 +1,7 @@
 //! Decides whether `fleet up` replaces a member's binary.
 
 use super::{Facts, Plan};
+use crate::model::release::is_newer;
 
 /// Whether this member keeps its binary. `named` is true if the user specified the binary to install, and
 /// `version` is the version of the binary that would be installed.
@@ -12,17 +13,6 @@ pub fn keeps_program(plan: &Plan, number: usize, facts: &Facts, named: bool, ver
     let Some(has) = facts.version.as_deref().filter(|_| is_member && !named) else { return false };
     let adds = plan.parts.iter().any(|part| part.becomes.is_some());
     adds || is_newer(has, version)
-}
-
-/// Whether `version` is a later release than `other`.
-pub fn is_newer(version: &str, other: &str) -> bool {
-    numbers(version) > numbers(other)
-}
-
-/// Splits a version into its numeric components, for comparison.
-fn numbers(version: &str) -> Vec<u64> {
-    let release = version.split(['-', '+']).next().unwrap_or_default();
-    release.split('.').map(|number| number.parse().unwrap_or_default()).collect()
 }
 
 #[cfg(test)]
@@ -41,18 +31,18 @@ mod tests {
         };
         let facts = |version: &str| Facts { version: Some(version.to_owned()), ..Facts::default() };
         for (more, has, named, keeps) in [
-            (Some(Role::Client), "0.1.0", false, true),
-            (Some(Role::Client), "0.1.0", true, false),
-            (None, "0.1.0", false, false),
-            (None, "0.2.0", false, false),
+            (Some(Role::Client), "0.5.0", false, true),
+            (Some(Role::Client), "0.5.0", true, false),
+            (None, "0.5.0", false, false),
+            (None, "0.6.0", false, false),
             (None, "0.10.0", false, true),
             (None, "0.10.0", true, false),
         ] {
-            let got = keeps_program(&plan(more), 0, &facts(has), named, "0.2.0");
+            let got = keeps_program(&plan(more), 0, &facts(has), named, "0.6.0");
             assert_eq!(got, keeps, "{more:?} {has} {named}");
         }
         // New machines and machines without a working binary always get the binary.
-        assert!(!keeps_program(&plan(Some(Role::Client)), 1, &facts("0.1.0"), false, "0.2.0"));
-        assert!(!keeps_program(&plan(Some(Role::Client)), 0, &Facts::default(), false, "0.2.0"));
+        assert!(!keeps_program(&plan(Some(Role::Client)), 1, &facts("0.5.0"), false, "0.6.0"));
+        assert!(!keeps_program(&plan(Some(Role::Client)), 0, &Facts::default(), false, "0.6.0"));
     }
 }

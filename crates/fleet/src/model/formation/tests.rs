@@ -240,7 +240,20 @@ fn settings_file_takes_precedence_over_unit_flags() {
     let refusal = settled(std::slice::from_ref(&there), &asked("", "", "", "53"));
     assert!(refusal.contains("with --dns-port 8601 instead of 53"), "{refusal}");
     assert_eq!(there.in_force().unwrap().dns_port.number(), 8601);
-    assert!(there.needs_file() && !member(1, true, 7).needs_file());
+}
+
+#[test]
+fn member_is_unsupported_if_its_binary_or_its_agent_is_older_than_0_5() {
+    let is_unsupported = |facts: Facts, binary: &str, agent: &str| {
+        let members = format!(r#"[{{"name": "a", "tags": {{"build": "1.21.4:corediscover-{agent}"}}}}]"#);
+        let mut read = Facts { hostname: "a".to_owned(), ..Facts::default() };
+        read.read(&output_of(&[("version", &format!("corediscover {binary}")), ("members", &members)]));
+        Facts { unit: facts.unit, ..read }.has_unsupported_release()
+    };
+    assert!(is_unsupported(member(1, true, 7), "0.4.0", "0.5.0"));
+    assert!(is_unsupported(member(1, true, 7), "0.5.0", "0.4.0"));
+    assert!(!is_unsupported(member(1, true, 7), "0.5.0", "0.5.0"));
+    assert!(!is_unsupported(blank(1), "0.4.0", ""), "a binary without an agent is simply replaced");
 }
 
 #[test]

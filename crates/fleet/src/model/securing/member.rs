@@ -25,8 +25,7 @@ pub struct Member {
     /// Its name in the cluster.
     pub node: String,
     pub has_leader: bool,
-    /// `None` if its agent is too old to have a security mode.
-    pub security: Option<SecurityStatus>,
+    pub security: SecurityStatus,
     /// Its agent's member list, which includes the machine itself.
     pub peers: Vec<Peer>,
     pub installation: Installation,
@@ -58,7 +57,7 @@ impl Peer {
 impl Member {
     /// The mode that its agent enforces.
     pub fn mode(&self) -> SecurityMode {
-        self.security.unwrap_or_default().mode
+        self.security.mode
     }
 
     fn own(&self) -> Option<&Peer> {
@@ -85,8 +84,6 @@ pub struct Installation {
     pub systemd: Option<u32>,
     /// Whether the tokens unit is running and enabled.
     pub passes_tokens: bool,
-    /// Running units whose binary does not read machine tokens.
-    pub old_units: Vec<String>,
     /// Whether the template unit has no token of its own, and runs as a user who cannot read its machine token.
     pub template_needs_token: bool,
     /// Whether the agent's unit or the settings file gives the agent `-secure` at its next start.
@@ -109,7 +106,6 @@ impl Installation {
         Self {
             systemd: version(&report.text("systemd")),
             passes_tokens: report.has("passes-tokens"),
-            old_units: report.lines("old-units"),
             template_needs_token: report.has("template-needs-token"),
             is_secure: InForce::of(unit).unwrap_or_default().under(&file).secure,
             uses_etcd: commands(&[unit])

@@ -171,7 +171,6 @@ fn check(members: &[Member], goal: Goal) -> Result<(), Refusal> {
     let names = |wanted: fn(&Member) -> bool| -> Vec<String> {
         members.iter().filter(|member| wanted(member)).map(|member| member.name.clone()).collect()
     };
-    refuse(names(|member| member.security.is_none()), Refusal::OldAgents)?;
     refuse(names(|member| !member.has_leader), Refusal::NoLeader)?;
     for (number, member) in members.iter().enumerate() {
         if member.cluster() != members[0].cluster() {
@@ -199,8 +198,5 @@ fn check(members: &[Member], goal: Goal) -> Result<(), Refusal> {
     if matches!(goal, Goal::On(_)) {
         refuse(names(|member| member.installation.template_needs_token), Refusal::TemplateUser)?;
     }
-    let old_units = members.iter().flat_map(|member| {
-        member.installation.old_units.iter().map(move |unit| format!("{unit} on {}", member.name))
-    });
-    refuse(old_units.collect(), Refusal::OldUnits)
+    Ok(())
 }

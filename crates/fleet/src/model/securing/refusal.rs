@@ -4,14 +4,6 @@
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error(
-        "the agents of these machines are too old for secure mode: {0}. Upgrade them first (docs/upgrading.md)"
-    )]
-    OldAgents(String),
-    #[error(
-        "these units still run a binary that is too old to use its token: {0}. Restart them with `systemctl restart`"
-    )]
-    OldUnits(String),
-    #[error(
         "the template unit does not run as root on these machines, and would stop rendering: {0}. Run the command \
          with --audit-only, and then give the unit a token of its own (docs/templates.md)"
     )]

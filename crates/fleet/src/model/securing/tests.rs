@@ -36,7 +36,7 @@ fn cluster(mode: SecurityMode) -> [Member; 2] {
             node: name.to_owned(),
             has_leader: true,
             conflict: None,
-            security: Some(SecurityStatus { mode, ..SecurityStatus::default() }),
+            security: SecurityStatus { mode, ..SecurityStatus::default() },
             peers: vec![Peer { name: name.to_owned(), status: "alive".to_owned(), ..Peer::default() }],
             installation: match mode {
                 Off => installation("", "", ""),
@@ -121,7 +121,6 @@ fn every_member_must_be_listed_alive_and_new_enough() {
     assert_eq!(refusal(&|member| member.peers.push(third("alive"))), Some(Refusal::Unlisted("c".into())));
     assert_eq!(refusal(&|member| member.peers.push(third("failed"))), Some(Refusal::Failed("c".into())));
     assert_eq!(refusal(&|member| member.peers.push(third("left"))), None);
-    assert_eq!(refusal(&|member| member.security = None), Some(Refusal::OldAgents("b".into())));
     assert_eq!(refusal(&|member| member.has_leader = false), Some(Refusal::NoLeader("b".into())));
     assert_eq!(
         refusal(&|member| tag(member, TAG_CLUSTER, "x")),
@@ -129,8 +128,6 @@ fn every_member_must_be_listed_alive_and_new_enough() {
     );
     let template = refusal(&|member| member.installation = installation("template-needs-token", "", ""));
     assert_eq!(template, Some(Refusal::TemplateUser("b".into())));
-    let old = refusal(&|member| member.installation = installation("old-units proxy", "", ""));
-    assert_eq!(old, Some(Refusal::OldUnits("proxy on b".into())));
 }
 
 #[test]

@@ -4,7 +4,6 @@ PATH=$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/sbin
 field unit; cat /etc/systemd/system/corediscover-network.service 2>/dev/null
 [ -e /etc/systemd/system/multi-user.target.wants/corediscover-network.service ] && field enabled
 [ -d /var/lib/corediscover-network ] && field state
-/opt/bin/corediscover network run --help >/dev/null 2>&1 && field supported
 field status; [ -d /var/lib/corediscover-network ] && /opt/bin/corediscover network status --json 2>/dev/null
 if [ -S /var/run/docker.sock ]; then
   readlink -f /var/run/docker.sock | grep -q /podman/ && field podman

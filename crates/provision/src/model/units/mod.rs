@@ -8,7 +8,6 @@ use super::binary::{Binary, IMAGE_BINARY_PATH};
 use super::cloud_init::PACKAGES;
 use super::directives::Directives;
 use super::etcd::Url;
-use super::full::FullSpec;
 use super::render::{RenderError, render};
 use super::spec::{DnsPort, NodeSource, Spec};
 use super::{network, proxy, reboot, resolved, scheduler, template, tokens};
@@ -23,6 +22,10 @@ pub const RESOLVED: &str = "corediscover-resolved.service";
 pub const CONTAINERS: &str = "corediscover-containers.service";
 /// The unit that downloads the binary or copies it from an image. It is only generated if needed.
 pub const INSTALL: &str = "corediscover-install.service";
+
+/// A drop-in that completes the proxy's and the network's units on machines that were set up before release 0.5.
+/// Those machines depend on it, so only `uninstall` removes it.
+pub const UPGRADE_DROP_IN: &str = "corediscover-upgrade.conf";
 
 /// The default units, in start order. [`unit_files`] decides which of them a machine needs.
 pub const ALL: [&str; 5] = [INSTALL, AGENT, REGISTRATOR, CONTAINERS, RESOLVED];
@@ -43,10 +46,6 @@ pub const KNOWN: &[&str] = &[
     scheduler::SCHEDULER,
     network::NETWORK,
 ];
-
-// The units of release 0.2, for compatibility. The length is part of the type.
-#[doc(hidden)]
-pub const INSTALLED: [&str; 9] = *KNOWN.first_chunk().expect("no unit is ever removed from the list");
 
 /// Whether a machine needs this unit, depending on Docker and systemd-resolved.
 pub fn has_use(name: &str, docker: bool, resolver: bool) -> bool {
@@ -204,36 +203,35 @@ pub struct Place<'a> {
 /// # Errors
 /// Only if a built-in template is broken.
 pub fn unit_files(spec: &Spec, manager: Manager) -> Result<Vec<UnitFile>, RenderError> {
-    all_files(&spec.clone().into(), manager, Agent::default())
-}
-
-/// Like [`unit_files`], with all settings.
-///
-/// # Errors
-/// Only if a built-in template is broken.
-pub fn full_unit_files(spec: &FullSpec, manager: Manager) -> Result<Vec<UnitFile>, RenderError> {
     all_files(spec, manager, Agent { proxy_has_ipv6: true, ..Agent::default() })
 }
 
-/// Like [`unit_files`], but for a single machine.
+/// Like [`unit_files`], for a member that `fleet up` has set up. Its proxy takes the IPv6 setting from the KV entry.
+///
+/// # Errors
+/// Only if a built-in template is broken.
+pub fn member_unit_files(spec: &Spec) -> Result<Vec<UnitFile>, RenderError> {
+    all_files(spec, Manager::Systemd, Agent::default())
+}
+
+/// Like [`member_unit_files`], with the agent's unit for one new machine.
 ///
 /// # Errors
 /// Only if a built-in template is broken.
 pub fn unit_files_at(spec: &Spec, place: Place<'_>) -> Result<Vec<UnitFile>, RenderError> {
-    all_files(&spec.clone().into(), Manager::Systemd, Agent { place: Some(place), ..Agent::default() })
+    all_files(spec, Manager::Systemd, Agent { place: Some(place), ..Agent::default() })
 }
 
 /// Like [`unit_files`], for a machine that downloads the binary before its first boot. There is no install unit,
 /// so the agent's unit checks the architecture.
-pub(super) fn unit_files_after_download(full: &FullSpec) -> Result<Vec<UnitFile>, RenderError> {
-    let spec = &full.base;
+pub(super) fn unit_files_after_download(spec: &Spec) -> Result<Vec<UnitFile>, RenderError> {
     let agent = Agent {
         architecture_check: spec.binary.architecture_check(),
         proxy_has_ipv6: true,
         ..Agent::default()
     };
     let installed = Spec { binary: Binary::Path(spec.binary_path().to_owned()), ..spec.clone() };
-    all_files(&FullSpec { base: installed, ..full.clone() }, Manager::Systemd, agent)
+    all_files(&installed, Manager::Systemd, agent)
 }
 
 /// Generates the units of the Debian package. The agent reads all settings from files, so the same units work
@@ -244,14 +242,14 @@ pub(super) fn unit_files_after_download(full: &FullSpec) -> Result<Vec<UnitFile>
 pub fn packaged_unit_files() -> Result<Vec<UnitFile>, RenderError> {
     let spec = Spec { binary: Binary::Path(PACKAGED_BINARY.to_owned()), ..Spec::default() };
     let agent = Agent { config_dir: PACKAGED_CONFIG, ..Agent::default() };
-    let mut files = all_files(&spec.clone().into(), Manager::Systemd, agent)?;
+    let mut files = all_files(&spec, Manager::Systemd, agent)?;
     // The optional units can be included, because the package enables nothing automatically.
     files.push(proxy::unit_file(&spec, Manager::Systemd)?);
     files.push(template::unit_file(&spec, Manager::Systemd)?);
     files.push(reboot::unit_file(&spec, Manager::Systemd)?);
     files.push(tokens::unit_file(&spec, Manager::Systemd)?);
     files.push(scheduler::unit_file(&spec, Manager::Systemd)?);
-    files.push(network::unit_file(&spec.into(), Manager::Systemd)?);
+    files.push(network::unit_file(&spec, Manager::Systemd)?);
     Ok(files)
 }
 
@@ -265,8 +263,7 @@ struct Agent<'a> {
     proxy_has_ipv6: bool,
 }
 
-fn all_files(full: &FullSpec, manager: Manager, settings: Agent<'_>) -> Result<Vec<UnitFile>, RenderError> {
-    let spec = &full.base;
+fn all_files(spec: &Spec, manager: Manager, settings: Agent<'_>) -> Result<Vec<UnitFile>, RenderError> {
     let (mut files, ipv6) = (Vec::new(), settings.proxy_has_ipv6);
     if let Some(text) = install(spec, manager)? {
         files.push(UnitFile { name: INSTALL, text });
@@ -281,10 +278,10 @@ fn all_files(full: &FullSpec, manager: Manager, settings: Agent<'_>) -> Result<V
     }
     files.push(UnitFile { name: RESOLVED, text: resolved::unit(spec, manager)? });
     if spec.proxy {
-        files.push(proxy::unit_file_with(spec, &full.acme, ipv6, manager)?);
+        files.push(proxy::render_unit(spec, ipv6, manager)?);
     }
-    if full.network.is_enabled() {
-        files.push(network::unit_file(full, manager)?);
+    if spec.network.is_enabled() {
+        files.push(network::unit_file(spec, manager)?);
     }
     if spec.scheduler {
         files.push(scheduler::unit_file(spec, manager)?);
