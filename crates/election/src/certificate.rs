@@ -118,10 +118,9 @@ impl Certificate {
         Ok(())
     }
 
-    /// Adds an encryption key, provided that all machines with a claim support keys in certificates.
+    /// Sets the encryption key.
     #[must_use]
-    pub fn with_key(self, claims: &[Claim], key: Option<&ClusterKey>) -> Self {
-        let key = key.filter(|_| claims.iter().all(Claim::knows_keys));
+    pub fn with_key(self, key: Option<&ClusterKey>) -> Self {
         Self { key_ring: key.cloned().map(KeyRing::new), ..self }
     }
 
@@ -193,9 +192,7 @@ pub fn replace(
     if certificate.epoch >= EPOCHS_MAX {
         return Err(TransitionError::TooManyEpochs);
     }
-    // If the cluster has an encryption key, exclude machines that do not support keys in certificates.
-    let claims = claims.iter().filter(|claim| certificate.key_ring.is_none() || claim.knows_keys());
-    let candidates = claims.filter(|claim| match &claim.details.cluster {
+    let candidates = claims.iter().filter(|claim| match &claim.details.cluster {
         None => true,
         // Bound to a list that was closed earlier, or is closed by this change.
         Some(tag) => {

@@ -12,8 +12,6 @@ const WEYL_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 /// The file in the data directory that holds the [`Incarnation`]. Both `bootstrap` and the agent read and
 /// create it.
 pub const INCARNATION_FILE: &str = "incarnation";
-/// The first protocol version in which machines take the cluster's encryption key from the certificate.
-const PROTOCOL_WITH_KEYS: u32 = 2;
 
 /// The store's version number of a key. Compare for equality only.
 pub type Revision = i64;
@@ -159,11 +157,6 @@ impl Claim {
     /// Whether this machine may become one of the initial servers, because its disk belongs to no cluster.
     pub fn is_blank(&self) -> bool {
         self.details.cluster.is_none()
-    }
-
-    /// Whether this machine supports taking the cluster's encryption key from the certificate.
-    pub fn knows_keys(&self) -> bool {
-        self.details.protocol >= PROTOCOL_WITH_KEYS
     }
 
     /// Whether this machine is a member of a formed cluster.

@@ -7,6 +7,7 @@
 
 use std::net::SocketAddr;
 
+use corediscover_base::protocol;
 use serde::{Deserialize, Serialize};
 
 use crate::tags::Tags;
@@ -19,7 +20,7 @@ pub const TAG_CLUSTER: &str = "cluster";
 pub const TAG_BOUND: &str = "bound";
 /// Tag with the number of times that a member's cluster was recovered; absent for 0.
 pub const TAG_EPOCH: &str = "epoch";
-/// Tag with the id of the original cluster that a recovered cluster descends from. Release 0.1 does not set it.
+/// Tag with the id of the original cluster that a recovered cluster descends from.
 pub const TAG_ORIGIN: &str = "origin";
 
 /// A join target that belongs to another cluster.
@@ -64,6 +65,11 @@ pub struct Locked {
 impl Tags {
     fn tag(&self, name: &str) -> Option<&str> {
         self.as_map().get(name).filter(|value| !value.is_empty())
+    }
+
+    /// Whether the member's release can serve in a cluster with this one.
+    pub(crate) fn are_supported(&self) -> bool {
+        protocol::is_supported(self.as_map())
     }
 
     /// The cluster that the member is in, or will be in once it has the catalog.

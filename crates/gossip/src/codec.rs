@@ -1,7 +1,8 @@
 //! Wire format 1 for datagrams and TCP frames: a version byte, then `MessagePack`. Decoding never panics.
 //!
-//! Release 0.1 drops whole datagrams with an unknown message or field, so this format stays as it is; see `format_2`.
+//! A receiver drops a whole datagram with an unknown message or field, so this format stays as it is; see `format_2`.
 
+use corediscover_base::protocol::Outdated;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize as _, Serialize};
 
@@ -166,6 +167,20 @@ pub(crate) fn encode_frame(frame: &Frame) -> Vec<u8> {
         bytes.reserve(entries.len() * ENTRY_BYTES_USUAL);
     }
     rmp_serde::encode::write(&mut bytes, frame).expect("encoding into memory cannot fail");
+    bytes
+}
+
+/// Encodes the reply to an outdated member. Its release has no frame for a refusal, but it logs why it cannot decode
+/// a reply. This reply is a [`Frame::Pong`] with the message in place of its fields, so that error quotes the message.
+pub(crate) fn encode_refusal(outdated: &Outdated) -> Vec<u8> {
+    #[derive(Serialize)]
+    enum Reply {
+        #[serde(rename = "o")]
+        Pong(String),
+    }
+    let mut bytes = vec![PROTOCOL_VERSION];
+    let reply = Reply::Pong(outdated.to_string());
+    rmp_serde::encode::write(&mut bytes, &reply).expect("encoding into memory cannot fail");
     bytes
 }
 

@@ -1,8 +1,7 @@
-//! Gossip format 2, which carries all messages that release 0.1 does not support.
+//! Gossip format 2, which carries round-trip probes, user events, keyrings and encrypted packets.
 //!
-//! Release 0.1 drops a whole datagram, including the ping in it, if it contains an unknown message or field.
-//! The messages that it supports therefore stay in format 1 (see [`crate::codec`]). Newer messages use format
-//! 2, which is sent only to members whose tags advertise protocol version 2 or later.
+//! SWIM's own messages use format 1 (see [`crate::codec`]), which cannot be extended: a receiver drops a whole
+//! datagram, including the ping in it, if it contains an unknown message or field.
 //!
 //! ```text
 //! header  format      1 byte   2 (format 1 begins with 1)

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_base::key_ring::KeyRing;
+use corediscover_base::protocol::Outdated;
 
 use crate::member::Member;
 use crate::round_trip::{Note, RoundTrip};
@@ -113,6 +114,9 @@ pub enum JoinFailure {
          encrypt_verify_incoming = false"
     )]
     NoKey,
+    /// The target's release is too old.
+    #[error(transparent)]
+    Outdated(Outdated),
 }
 
 /// An action for the caller to execute.
@@ -211,7 +215,7 @@ pub enum Event {
 }
 
 /// Why an agent is rejected as a member.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// Two machines have the same name; the existing member keeps it.
     #[error("its node name is already used by the member at {0}")]
@@ -231,6 +235,9 @@ pub enum Refusal {
     /// The cluster requires encryption, and the agent lacks the key.
     #[error("it does not have the cluster's encryption key")]
     NoKey,
+    /// The agent's release is too old.
+    #[error(transparent)]
+    Outdated(Outdated),
 }
 
 /// The gossip encryption settings.

@@ -70,7 +70,7 @@ impl Cluster {
 
     fn send_secrets(&mut self, name: &str) {
         let state = self.rings.get(name).map(|ring| (TAG_KEYS, ring.state().to_string()));
-        let tags = [(protocol::TAG, "2".to_owned())].into_iter().chain(state);
+        let tags = [(protocol::TAG, protocol::CURRENT.to_string())].into_iter().chain(state);
         let tags: BTreeMap<String, String> = tags.map(|(tag, value)| (tag.to_owned(), value)).collect();
         self.simulation.input(name, Input::SetTags(Tags::try_from(tags).unwrap()));
     }
@@ -216,17 +216,4 @@ fn a_large_cluster_learns_a_new_key_within_seconds() {
     let before = cluster.simulation.datagrams;
     cluster.run(seconds(1));
     assert!(cluster.simulation.datagrams - before < 60 * 20, "the keyring is not resent endlessly");
-}
-
-#[test]
-fn release_0_1_decode_error_tells_the_user_what_to_do() {
-    /// The frames that release 0.1 knows.
-    #[derive(Debug, serde::Deserialize)]
-    enum Frame {
-        #[serde(rename = "s")]
-        Sync,
-    }
-    let bytes = crate::codec::encode_frame(&crate::message::Frame::KeyNeeded);
-    let error = rmp_serde::from_slice::<Frame>(&bytes[1..]).map(|Frame::Sync| ()).unwrap_err().to_string();
-    assert!(error.contains("install the release of its other machines here"), "{error}");
 }

@@ -150,8 +150,8 @@ pub(crate) enum Frame {
     /// The reply to a ping: whether this agent is the `target`.
     #[serde(rename = "o")]
     Pong { right_name: bool },
-    /// The plaintext reply to a sender that lacks the cluster's encryption key. Release 0.1 does not support
-    /// this variant and shows its serialized name to the user, so that name is an instruction.
+    /// The plaintext reply to a sender that lacks the cluster's encryption key. The serialized name is part of
+    /// the wire format, so it cannot be reworded.
     #[serde(
         rename = "this cluster has a key: install the release of its other machines here, then give this machine the key"
     )]

@@ -6,19 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_base::key_ring::RingState;
-use corediscover_base::protocol;
 
 use crate::member::{Member, MemberStatus, TAG_KEYS};
 use crate::message::{Claim, State};
 use crate::tags::Tags;
-
-/// The first protocol version that supports format 2.
-const FORMAT_2_PROTOCOL: u32 = 2;
-
-/// Whether a member with these tags reads format 2.
-pub(crate) fn supports_format_2(tags: &Tags) -> bool {
-    protocol::of_tags(tags.as_map()) >= FORMAT_2_PROTOCOL
-}
 
 /// Parses the state of a member's keyring from its tags.
 pub(crate) fn ring_of(tags: &Tags) -> Option<Arc<RingState>> {
@@ -57,8 +48,6 @@ pub(crate) struct Record {
     pub(crate) age_then: Duration,
     /// The member's position on the ring of name hashes.
     pub(crate) place: u64,
-    /// Cached result of [`supports_format_2`] for the tags.
-    pub(crate) reads_format_2: bool,
     /// The state of the member's keyring; see [`ring_of`].
     pub(crate) keys: Option<Arc<RingState>>,
     /// The mark of the claim that set the address, incarnation and tags; `None` if they were set in another
@@ -72,7 +61,6 @@ impl Record {
     }
 
     pub(crate) fn set_tags(&mut self, tags: Tags) {
-        self.reads_format_2 = supports_format_2(&tags);
         self.keys = ring_of(&tags);
         self.tags = tags;
         self.claim = None;

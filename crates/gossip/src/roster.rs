@@ -198,7 +198,6 @@ mod tests {
             since: Duration::ZERO,
             age_then: Duration::ZERO,
             place: scatter(name),
-            reads_format_2: false,
             keys: None,
             claim: None,
         }

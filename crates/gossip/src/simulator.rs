@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use corediscover_base::rng::Rng;
 
-use crate::format_2::FORMAT;
 use crate::sealed::is_sealed;
 use crate::tags::Tags;
 use crate::{Change, Config, Event, Input, Member, MemberStatus, Output, StreamFailure, Swim};
@@ -60,8 +59,6 @@ pub(crate) struct Simulation {
     /// Fraction of datagrams that are lost.
     pub(crate) loss: f64,
     pub(crate) datagrams: usize,
-    /// Machines to which a datagram of format 2 was sent.
-    pub(crate) format_2_receivers: BTreeSet<String>,
     /// Machines that sent plaintext.
     pub(crate) clear_senders: BTreeSet<String>,
     pub(crate) config: Config,
@@ -82,7 +79,6 @@ impl Simulation {
             events: Vec::new(),
             loss: 0.0,
             datagrams: 0,
-            format_2_receivers: BTreeSet::new(),
             clear_senders: BTreeSet::new(),
             config: Config::default(),
             machines: BTreeMap::new(),
@@ -334,9 +330,6 @@ impl Simulation {
             Output::Datagram { to, bytes } => {
                 assert!(bytes.len() <= crate::DATAGRAM_BYTES_MAX, "the datagram exceeds the size limit");
                 self.datagrams += 1;
-                if bytes.first() == Some(&FORMAT) {
-                    self.format_2_receivers.extend(self.addresses.get(&to).cloned());
-                }
                 let lost = self.rng.fraction() < self.loss;
                 if let (Some(target), false) = (self.addresses.get(&to).cloned(), lost) {
                     let at = self.now + self.delay();

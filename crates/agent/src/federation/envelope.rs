@@ -18,9 +18,6 @@ pub(crate) struct Envelope {
 impl Envelope {
     pub(super) async fn send(&self, connection: &Connection, timeout: Duration) -> Result<Outcome, RpcError> {
         let method = if self.call.is_write() { Method::FederatedWrite } else { Method::FederatedRead };
-        if connection.peer().protocol < method.protocol() {
-            return Err(RpcError::TooOld(connection.peer().name.clone()));
-        }
         let response = connection.call(method, encode(self)?, timeout).await?;
         Ok(decode(&response).unwrap_or_else(|error| Err(Failure::other(error))))
     }

@@ -57,6 +57,7 @@ fn connection_failure(error: RpcError) -> Failure {
             cause,
             "use the WAN port (8302) of a corediscover server, and check serf_wan_allowed_cidrs there",
         ),
+        RpcError::Outdated { .. } => (error.to_string(), "upgrade the servers of that datacenter"),
         RpcError::Unreachable(cause) => (cause, CHECK_THE_PORT),
         _ => (error.to_string(), CHECK_THE_PORT),
     };

@@ -171,8 +171,12 @@ async fn an_agent_of_another_datacenter_is_not_joined() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn agents_measure_round_trips_and_exchange_notes() {
     let (_, [first, second, third]) = three().await;
-    let tags =
-        || Tags::try_from(std::collections::BTreeMap::from([(protocol::TAG.to_owned(), "2".to_owned())]));
+    let tags = || {
+        Tags::try_from(std::collections::BTreeMap::from([(
+            protocol::TAG.to_owned(),
+            protocol::CURRENT.to_string(),
+        )]))
+    };
     first.gossip.set_tags(tags().unwrap()).await;
     second.gossip.set_tags(tags().unwrap()).await;
     second.gossip.round_trips().set_note(Note::try_from(&b"I am n2"[..]).unwrap());
@@ -180,8 +184,8 @@ async fn agents_measure_round_trips_and_exchange_notes() {
     let with_note = async {
         loop {
             let round_trip = measured.recv().await.expect("gossip runs, and this test reads quickly");
-            assert_eq!(round_trip.name, "n2", "n3 does not announce protocol 2");
             if round_trip.note.as_bytes() == b"I am n2" {
+                assert_eq!(round_trip.name, "n2");
                 return round_trip;
             }
         }

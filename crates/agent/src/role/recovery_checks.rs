@@ -135,7 +135,7 @@ impl Roles {
                 // without KV entries.
                 Err(error)
                     if alive.contains(&address)
-                        || error.is_about_trust()
+                        || error.is_lasting()
                         || matches!(error, RpcError::Remote(_)) =>
                 {
                     return Err(format!(
@@ -192,7 +192,7 @@ impl Roles {
                 Err(RpcError::Refused(_)) => self.check_stranger(address, own, force).await?,
                 // A server that has just formed a successor reopens its port, so one that is alive but does
                 // not respond is suspicious.
-                Err(error) if (alive.contains(&address) || error.is_about_trust()) && !force => {
+                Err(error) if (alive.contains(&address) || error.is_lasting()) && !force => {
                     return Err(format!(
                         "the server at {address} is alive but does not respond ({error}), and may be \
                          recovering the cluster. {ADVICE_SILENT}"
@@ -329,7 +329,7 @@ impl Roles {
             Ok(PromiseAnswer::InTouch) => Err(format!(
                 "{name} at {address} is in contact with a leader of the cluster, so there is nothing to recover"
             )),
-            // Servers of older versions do not support recovery promises.
+            // That server does not handle promises at the moment, for example while it starts.
             Err(RpcError::Remote(RemoteError::Unavailable(why))) => {
                 tracing::warn!(name, %address, why, "a remaining server cannot promise to leave the \
                     recovery to this server");
@@ -350,20 +350,11 @@ impl Roles {
 /// Whether `theirs` may hold committed entries that `mine` lacks. As in Raft, the log with the later last
 /// term is more up to date regardless of length: the other log's extra entries were never committed.
 fn is_ahead(theirs: &ConsensusStatus, mine: &ConsensusStatus) -> bool {
-    match (theirs.last_log_term, mine.last_log_term) {
-        (Some(their_term), Some(my_term)) => {
-            (their_term, theirs.last_log_index) > (my_term, mine.last_log_index)
-        }
-        // A server of the first release only reports its index.
-        _ => theirs.last_log_index > mine.last_log_index,
-    }
+    (theirs.last_log_term, theirs.last_log_index) > (mine.last_log_term, mine.last_log_index)
 }
 
 fn last_entry(status: &ConsensusStatus) -> String {
-    let index = status.last_log_index;
-    status
-        .last_log_term
-        .map_or_else(|| format!("index {index}"), |term| format!("term {term}, index {index}"))
+    format!("term {}, index {}", status.last_log_term.unwrap_or(0), status.last_log_index)
 }
 
 #[cfg(test)]
@@ -394,13 +385,5 @@ mod tests {
         assert!(is_ahead(&log(Some(3), 101), &later) && !is_ahead(&later, &log(Some(3), 101)));
         assert!(!is_ahead(&later, &later), "either may be recovered");
         assert_eq!(last_entry(&later), "term 3, index 100");
-    }
-
-    #[test]
-    fn a_log_without_a_term_is_compared_by_its_index() {
-        let old = log(None, 200);
-        assert!(is_ahead(&old, &log(Some(7), 100)) && is_ahead(&log(Some(1), 300), &old));
-        assert!(!is_ahead(&old, &log(Some(1), 200)));
-        assert_eq!(last_entry(&old), "index 200");
     }
 }

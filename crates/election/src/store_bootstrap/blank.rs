@@ -39,7 +39,7 @@ impl Birth {
         if let Ok(certificate) =
             certificate::freeze(&view.claims, self.me.expect, ClusterId::from_random(random))
         {
-            let certificate = certificate.with_key(&view.claims, self.me.key.as_ref());
+            let certificate = certificate.with_key(self.me.key.as_ref());
             self.create(certificate, actions);
             return self.waiting.clone();
         }

@@ -16,7 +16,7 @@ use super::departure::Departure;
 use crate::codec::{MEMBERS_MAX, mark_of};
 use crate::interface::{Change, Event, Refusal};
 use crate::message::{Claim, Evidence, Message, State};
-use crate::record::{Record, ring_of, supports_format_2};
+use crate::record::{Record, ring_of};
 use crate::suspicion::Suspicion;
 use crate::tags::Tags;
 
@@ -124,7 +124,7 @@ impl Swim {
     fn put(&mut self, name: &str, at: SocketAddr, incarnation: u64, tags: Tags, leaving: bool) {
         let claim =
             Claim::Alive { name: name.to_owned(), address: at, incarnation, tags: tags.clone(), leaving };
-        let (reads_format_2, keys) = (supports_format_2(&tags), ring_of(&tags));
+        let keys = ring_of(&tags);
         let record = Record {
             address: at,
             tags,
@@ -134,7 +134,6 @@ impl Swim {
             since: self.now,
             age_then: Duration::ZERO,
             place: scatter(name),
-            reads_format_2,
             keys,
             claim: mark_of(&claim),
         };

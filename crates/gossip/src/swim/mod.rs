@@ -7,6 +7,7 @@
 mod claims;
 mod departure;
 mod mass_join;
+mod outdated;
 mod probe;
 mod round_trip;
 mod security;
@@ -220,11 +221,6 @@ impl Swim {
             status: self.departure.status(),
             incarnation: self.incarnation,
         }
-    }
-
-    /// Lifeguard's score of this member's own health: 0 is healthy, 8 the worst.
-    pub fn health_score(&self) -> u32 {
-        self.awareness.score()
     }
 
     /// Extends all deadlines by the time that this process was stopped or starved, because acks may be

@@ -1,6 +1,6 @@
 //! Measures round-trip times by sending a probe to one random member every few seconds.
 //!
-//! SWIM's own pings cannot be used: release 0.1 acks them too, but they have no room for a note.
+//! SWIM's own pings cannot be used: they have no room for a note.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,7 +14,6 @@ use crate::format_2::{self, Message, Packet, Unreadable};
 use crate::interface::{Event, Output};
 use crate::member::TAG_NODE_ID;
 use crate::message::State;
-use crate::record::supports_format_2;
 use crate::round_trip::{Note, RoundTrip};
 
 /// The factor by which the interval grows in a large cluster, where probes are less frequent too.
@@ -77,7 +76,7 @@ impl Swim {
         let state = &mut self.round_trips;
         state.pending = None;
         state.next_at = self.now + interval.mul_f64(0.75 + state.rng.fraction() / 2.0);
-        if self.departure != Departure::No || !supports_format_2(&self.tags) {
+        if self.departure != Departure::No || !self.tags.are_supported() {
             return;
         }
         // Take the first eligible member after a random position. Counting the eligible members would touch
@@ -85,7 +84,7 @@ impl Swim {
         let (before, after) = self.members.living().split_at(state.rng.below(self.members.living().len()));
         let mut living =
             after.iter().chain(before).filter_map(|one| Some((&one.name, self.members.get(&one.name)?)));
-        let found = living.find(|(_, one)| one.state == State::Alive && !one.leaving && one.reads_format_2);
+        let found = living.find(|(_, one)| one.state == State::Alive && !one.leaving);
         let Some((target, record)) = found else { return };
         let to = record.address;
         let number = u32::try_from(state.rng.next_u64() >> 32).unwrap_or_default();
@@ -111,8 +110,7 @@ impl Swim {
             Err(Unreadable::Malformed) => return,
         };
         // Respond only to members, all of which are in this datacenter.
-        let sender = self.members.get(&packet.from).filter(|record| record.is_live());
-        let Some(sender) = sender.filter(|record| record.reads_format_2) else { return };
+        let Some(sender) = self.members.get(&packet.from).filter(|record| record.is_live()) else { return };
         if !packet.datacenter.is_empty() {
             return;
         }
@@ -163,11 +161,12 @@ mod tests {
     use crate::tags::Tags;
     use crate::{Event, Input};
 
-    /// Four members: n4 runs release 0.1, and the others use their name as their note.
-    fn mixed_cluster() -> Simulation {
-        let mut simulation = Simulation::cluster(3, 4);
+    /// Three members, which use their name as their note.
+    fn cluster() -> Simulation {
+        let mut simulation = Simulation::cluster(3, 3);
+        let version = protocol::CURRENT.to_string();
         for name in ["n1", "n2", "n3"] {
-            let tags = [(protocol::TAG, "2"), ("id", name)];
+            let tags = [(protocol::TAG, version.as_str()), ("id", name)];
             let tags = tags.map(|(tag, value)| (tag.to_owned(), value.to_owned()));
             simulation.input(name, Input::SetTags(Tags::try_from(BTreeMap::from(tags)).unwrap()));
             simulation.input(name, Input::SetNote(Note::try_from(name.as_bytes()).unwrap()));
@@ -186,8 +185,8 @@ mod tests {
     }
 
     #[test]
-    fn protocol_2_members_measure_round_trips_and_exchange_notes() {
-        let mut simulation = mixed_cluster();
+    fn members_measure_round_trips_and_exchange_notes() {
+        let mut simulation = cluster();
         simulation.run(Duration::from_mins(2));
         let measured = measured(&simulation);
         for by in ["n1", "n2", "n3"] {
@@ -206,17 +205,8 @@ mod tests {
     }
 
     #[test]
-    fn a_member_of_release_0_1_never_gets_format_2() {
-        let mut simulation = mixed_cluster();
-        simulation.run(Duration::from_mins(2));
-        let receivers: Vec<&str> = simulation.format_2_receivers.iter().map(String::as_str).collect();
-        assert_eq!(receivers, ["n1", "n2", "n3"]);
-        simulation.assert_all_alive();
-    }
-
-    #[test]
     fn packet_loss_drops_measurements_without_corrupting_them() {
-        let mut simulation = mixed_cluster();
+        let mut simulation = cluster();
         simulation.loss = 0.1;
         simulation.run(Duration::from_mins(3));
         let measured = measured(&simulation);
@@ -227,7 +217,7 @@ mod tests {
 
     #[test]
     fn newer_datagrams_are_counted_and_reports_are_rate_limited() {
-        let mut simulation = mixed_cluster();
+        let mut simulation = cluster();
         let from = Simulation::address(2);
         for _ in 0..40 {
             simulation.input("n1", Input::Datagram { from, bytes: b"\x02\x09from the future".to_vec() });

@@ -2,8 +2,8 @@
 //!
 //! A member's tags list its keys, so other members can choose a key that it can decrypt. A reply uses the key
 //! of the request. The first packet to an unknown agent is encrypted with the primary key. While agents
-//! without a key are allowed, that packet is plaintext instead, because release 0.1 only responds to
-//! plaintext. If the agent replies that a key is needed, the next key in the keyring is tried.
+//! without a key are allowed, that packet is plaintext instead, because such an agent cannot
+//! decrypt it. If the agent replies that a key is needed, the next key in the keyring is tried.
 //!
 //! Members send their keyring to members whose tags show an older one, until all have the latest.
 

@@ -16,7 +16,7 @@ impl Swim {
     /// Starts a push/pull with the agent at an address, which may be in another cluster. `join` is the id of
     /// the user's join request, if any.
     ///
-    /// Release 0.1 accepts agents of any cluster, so this agent checks the other agent's cluster first.
+    /// An agent of another cluster closes the connection without a reason, so this agent queries its cluster first.
     pub(super) fn approach(&mut self, to: SocketAddr, join: Option<u64>) {
         if self.tags.cluster().is_some() {
             let question = who_are_you(&self.name);

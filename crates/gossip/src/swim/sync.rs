@@ -11,10 +11,10 @@ use super::Swim;
 use super::departure::Departure;
 use super::mass_join::Source;
 use super::strangers::other_cluster;
-use crate::codec::{MEMBERS_MAX, decode_frame_for, encode_frame};
+use crate::codec::{MEMBERS_MAX, decode_frame_for, encode_frame, encode_refusal};
 use crate::interface::{Change, Event, JoinFailure, Output, StreamFailure};
 use crate::message::{Claim, Entry, Evidence, Frame, State};
-use crate::record::{Record, ring_of, supports_format_2};
+use crate::record::{Record, ring_of};
 
 /// Minimum interval between exchanges with unknown agents that ping this one.
 const STRANGER_INTERVAL: Duration = Duration::from_secs(1);
@@ -194,7 +194,10 @@ impl Swim {
             Ok(Frame::Ping { target }) => {
                 Some(encode_frame(&Frame::Pong { right_name: target == self.name }))
             }
-            Ok(Frame::Sync { from, entries }) => self.merge(&from, entries).then(|| self.list_as_answer()),
+            Ok(Frame::Sync { from, entries }) => match self.refuse_outdated(&from, &entries) {
+                Some(outdated) => Some(encode_refusal(&outdated)),
+                None => self.merge(&from, entries).then(|| self.list_as_answer()),
+            },
             // A reply without a request, or bytes of another program.
             Ok(Frame::Pong { .. } | Frame::KeyNeeded | Frame::NoKey) | Err(_) => None,
         };
@@ -234,15 +237,16 @@ impl Swim {
             (Exchange::Look { to, join }, Ok(Frame::Sync { from, entries })) => {
                 self.looked(to, join, &from, &entries);
             }
-            // Only earlier releases reply to an agent from another datacenter.
+            // The other agent may have joined a cluster after it was queried, or have compared older tags.
             (Exchange::Join { .. } | Exchange::Sync, Ok(Frame::Sync { from, entries }))
                 if self.is_from_another_cluster(&from, &entries) =>
             {
                 self.end_join(purpose, Err(other_cluster(&from, &entries)));
             }
             (Exchange::Join { .. } | Exchange::Sync, Ok(Frame::Sync { from, entries })) => {
+                let outdated = purpose.request().and_then(|_| self.refuse_outdated(&from, &entries));
                 self.merge(&from, entries);
-                self.end_join(purpose, Ok(()));
+                self.end_join(purpose, outdated.map(JoinFailure::Outdated).map_or(Ok(()), Err));
             }
             (Exchange::Fetch, Ok(Frame::Sync { from, entries })) => {
                 let before = self.digest();
@@ -416,7 +420,7 @@ impl Swim {
     /// update the catalog.
     fn remember_dead(&mut self, entry: Entry) {
         let age_then = Duration::from_secs(entry.age);
-        let (reads_format_2, keys) = (supports_format_2(&entry.tags), ring_of(&entry.tags));
+        let keys = ring_of(&entry.tags);
         let record = Record {
             address: entry.address,
             tags: entry.tags,
@@ -426,7 +430,6 @@ impl Swim {
             since: self.now,
             age_then,
             place: scatter(&entry.name),
-            reads_format_2,
             keys,
             claim: None,
         };

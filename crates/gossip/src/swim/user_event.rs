@@ -1,7 +1,7 @@
 //! User events: small messages that gossip delivers to every member at most once.
 //!
-//! A member forwards each new event a few times to random members. Events use format 2, so members running
-//! release 0.1 neither receive nor fire any. A member that is down while an event spreads misses it.
+//! A member forwards each new event a few times to random members. A member that is down while an event
+//! spreads misses it.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -105,7 +105,7 @@ impl Swim {
         }
         let limit = self.retransmit_limit();
         let length_max = self.security.datagram_bytes_max();
-        let members = self.members.iter().filter(|(_, one)| one.is_live() && one.reads_format_2);
+        let members = self.members.iter().filter(|(_, one)| one.is_live());
         let receivers: Vec<_> = members.map(|(_, one)| one.address).collect();
         let state = &mut self.user_events;
         state.next_at = self.now + self.config.gossip_interval;
@@ -132,14 +132,10 @@ impl Swim {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
     use std::time::Duration;
-
-    use corediscover_base::protocol;
 
     use super::{IDS_MAX, UserEvents};
     use crate::simulator::Simulation;
-    use crate::tags::Tags;
     use crate::user_event::{USER_EVENT_BYTES_MAX, UserEvent, UserEventId};
     use crate::{Event, Input};
 
@@ -148,15 +144,8 @@ mod tests {
         UserEvent { id, name, payload: vec![number; 300], ..UserEvent::default() }
     }
 
-    /// A cluster whose last member runs release 0.1.
     fn cluster(count: usize) -> Simulation {
         let mut simulation = Simulation::cluster(9, count);
-        for name in simulation.names() {
-            if name != format!("n{count}") {
-                let tags = BTreeMap::from([(protocol::TAG.to_owned(), "2".to_owned())]);
-                simulation.input(&name, Input::SetTags(Tags::try_from(tags).unwrap()));
-            }
-        }
         simulation.run(Duration::from_secs(2));
         simulation.events.clear();
         simulation
@@ -174,17 +163,16 @@ mod tests {
     }
 
     #[test]
-    fn protocol_2_members_receive_each_event_exactly_once() {
+    fn members_receive_each_event_exactly_once() {
         let mut simulation = cluster(5);
         simulation.loss = 0.1;
         simulation.input("n1", Input::Fire(event(1)));
         simulation.run(Duration::from_secs(3));
         simulation.input("n2", Input::Fire(event(2)));
         simulation.run(Duration::from_secs(30));
-        let everybody = ["n1", "n2", "n3", "n4"];
+        let everybody = ["n1", "n2", "n3", "n4", "n5"];
         let wanted: Vec<_> = everybody.iter().flat_map(|by| [(*by, "e1", 2), (*by, "e2", 3)]).collect();
         assert_eq!(heard(&simulation), wanted);
-        assert!(!simulation.format_2_receivers.contains("n5"), "release 0.1 never gets format 2");
     }
 
     #[test]
@@ -194,7 +182,7 @@ mod tests {
             simulation.input("n7", Input::Fire(event(number)));
         }
         simulation.run(Duration::from_secs(5));
-        assert_eq!(heard(&simulation).len(), 59 * 40);
+        assert_eq!(heard(&simulation).len(), 60 * 40);
         simulation.run(Duration::from_secs(10));
         let before = simulation.datagrams;
         simulation.run(Duration::from_secs(1));

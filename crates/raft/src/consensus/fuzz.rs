@@ -19,8 +19,8 @@ use super::types::TypeConfig;
 use super::wire::{AppendAnswer, VoteQuestion};
 use crate::rpc::Hello;
 use crate::rpc::messages::{
-    FollowEvent, FollowQuestion, KvReadAnswer, KvReadQuestion, OrderAnswer, PromiseAnswer, PromiseQuestion,
-    ProposeAnswer, ReadIndexAnswer, ReadIndexQuestion, ServerReadAnswer,
+    FollowEvent, FollowQuestion, OrderAnswer, PromiseAnswer, PromiseQuestion, ProposeAnswer, ReadIndexAnswer,
+    ReadIndexQuestion, ServerReadAnswer,
 };
 
 /// Decodes the bytes as every kind of message, and applies the commands in them.
@@ -36,8 +36,6 @@ pub fn messages(bytes: &[u8]) {
     drop(decode::<ProposeAnswer>(bytes));
     drop(decode::<ReadIndexQuestion>(bytes));
     drop(decode::<ReadIndexAnswer>(bytes));
-    drop(decode::<KvReadQuestion>(bytes));
-    drop(decode::<KvReadAnswer>(bytes));
     drop(decode::<ServerRead>(bytes));
     drop(decode::<ServerReadAnswer>(bytes));
     drop(decode::<FollowQuestion>(bytes));
@@ -142,7 +140,6 @@ pub fn message_seeds() -> Vec<Vec<u8>> {
         encode(&VoteQuestion { vote, last_log_id: log_id, leadership_transfer: false }).unwrap(),
         encode(&ReadIndexQuestion { mode: ReadMode::Consistent }).unwrap(),
         encode(&ReadIndexAnswer::Ok(ReadIndex { index: 1, discovery: 2 })).unwrap(),
-        encode(&KvReadQuestion { query: query.clone(), mode: ReadMode::Default, blocking: None }).unwrap(),
         encode(&ServerRead::new(ServerQuery::Keys(query), ReadMode::Default)).unwrap(),
         encode(&FollowQuestion { have: Some(7) }).unwrap(),
         encode(&FollowEvent::Alive { index: 1, freshness }).unwrap(),

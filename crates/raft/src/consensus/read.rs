@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use corediscover_agent_core::codec::{decode, encode};
 use corediscover_agent_core::handle::{Freshness, NoLeader, ReadMode, ServerRead, Topic, blocking};
+use corediscover_agent_core::large_message::LargeMessage as _;
 use corediscover_catalog::schedule::overview::ScheduleQuery;
 use corediscover_catalog::state::{Catalog, ServerRows};
 use corediscover_host::runtime::compute;
@@ -16,8 +17,8 @@ use super::schedule_reads::schedule_query;
 use super::state::{Leader, Server, ServerState};
 use super::timing::LEADER_SILENCE_MAX;
 use super::write::{HOLD, wait_for_change};
-use crate::rpc::messages::{ReadIndex, ReadIndexAnswer, ReadIndexQuestion, ServerReadAnswer};
-use crate::rpc::{Method, RpcError, server_read};
+use crate::rpc::messages::{ReadIndex, ReadIndexAnswer, ReadIndexQuestion, ServerReadAnswer, read_outcome};
+use crate::rpc::{Method, RpcError};
 
 /// Timeout for a read index from the leader, which takes one round trip to a majority.
 const READ_WAIT: Duration = Duration::from_secs(2);
@@ -199,8 +200,8 @@ impl ServerState {
     /// Forwards a read to the leader, because this server falls behind while its disk is full.
     async fn read_at(&self, leader: &Leader, read: &ServerRead) -> ServerReadAnswer {
         let wait = read.blocking.map_or(Duration::ZERO, |blocking| blocking.wait) + HOLD;
-        let channel = &*self.channels.to(leader.id, &leader.peer);
-        let result = server_read(read, move |method, request| channel.call(method, request, wait)).await;
-        result.map_err(|_| NoLeader)
+        let channel = self.channels.to(leader.id, &leader.peer);
+        let request = read.encode().map_err(|_| NoLeader)?;
+        read_outcome(channel.call(Method::Read, request, wait).await).map_err(|_| NoLeader)
     }
 }

@@ -9,7 +9,6 @@ use corediscover_agent_core::codec::{RemoteError, decode, encode};
 use corediscover_agent_core::handle::{Order, ServerRead};
 use corediscover_agent_core::large_message::LargeMessage as _;
 use corediscover_base::names::ClusterId;
-use corediscover_catalog::state::KvAnswer;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::VoteRequest;
 use parking_lot::Mutex;
@@ -22,9 +21,7 @@ use super::state::ServerState;
 use super::types::{Raft, SnapshotMeta, TypeConfig, Vote};
 use super::wire::{AppendAnswer, VoteQuestion};
 use super::write::Write;
-use crate::rpc::messages::{
-    FollowQuestion, KvReadAnswer, KvReadQuestion, ReadIndex, ReadIndexAnswer, ReadIndexQuestion,
-};
+use crate::rpc::messages::{FollowQuestion, ReadIndex, ReadIndexAnswer, ReadIndexQuestion};
 use crate::rpc::{Answer, Handler, Hello, Method, Request};
 
 /// Maximum number of events queued for a slow follower.
@@ -102,13 +99,6 @@ impl Service {
                 let read = ServerRead::decode(&body)?;
                 state.admit_read(peer, &read.query)?;
                 state.read(read).await.encode()
-            }
-            Method::KvRead => {
-                let query: KvReadQuestion = decode(&body)?;
-                let response: KvReadAnswer = state.read(query.into()).await.map(|(found, freshness)| {
-                    (KvAnswer { index: found.index, rows: found.rows.into_keys() }, freshness)
-                });
-                encode(&response)
             }
             Method::Status => encode(&state.status()),
             Method::Order => state.order(Order::decode(&body)?).await.encode(),

@@ -25,7 +25,7 @@ use corediscover_agent_core::handle::{
     ProposeError, ReadError, ReadMode, Replica, ServerRead,
 };
 use corediscover_agent_core::large_message::LargeMessage as _;
-use corediscover_base::protocol;
+use corediscover_base::protocol::OLDEST_SUPPORTED;
 use corediscover_catalog::state::{Command, Reply, ServerAnswer};
 use corediscover_host::disk::Disk;
 use corediscover_host::platform::Platform;
@@ -36,8 +36,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::store::ReplicaFile;
-use crate::rpc::messages::{OrderAnswer, ProposeAnswer, ReadIndexAnswer, ReadIndexQuestion};
-use crate::rpc::{Barrier, Channel, Identity, Method, Request, RpcError, server_read};
+use crate::rpc::messages::{OrderAnswer, ProposeAnswer, ReadIndexAnswer, ReadIndexQuestion, read_outcome};
+use crate::rpc::{Barrier, Channel, Identity, Method, Request, RpcError};
 
 /// How long a request waits for a server that responds: Consul's `rpc_hold_timeout`.
 const HOLD: Duration = Duration::from_secs(7);
@@ -172,7 +172,7 @@ fn barrier(
             let inner = inner.ok_or(NoLeader)?;
             let query = encode(&ReadIndexQuestion { mode }).map_err(|_| NoLeader)?;
             let request = Request { method: Method::ReadIndex, body: query };
-            let result = inner.call_server(protocol::FIRST, request, deadline, HOLD, |_| true).await;
+            let result = inner.call_server(OLDEST_SUPPORTED, request, deadline, HOLD, |_| true).await;
             let response = result.map_err(|error| {
                 tracing::debug!(%error, "cannot get a read index from a server");
                 NoLeader
@@ -253,12 +253,11 @@ impl Inner {
                 let is_late = matches!(error, RpcError::Lost(_)) && Instant::now() >= deadline;
                 is_lost.store(is_late, Ordering::Relaxed);
                 // Do not retry a failure that would recur, such as a response that is too long.
-                !matches!(error, RpcError::TooOld(_) | RpcError::Remote(RemoteError::Failed(_)))
+                !matches!(error, RpcError::Remote(RemoteError::Failed(_)))
             };
-            let response = server_read(&read, move |method, query| {
-                self.call_server(method.protocol(), Request { method, body: query }, deadline, wait, again)
-            })
-            .await;
+            let request = Request { method: Method::Read, body: read.encode().map_err(|_| NoLeader)? };
+            let response =
+                read_outcome(self.call_server(OLDEST_SUPPORTED, request, deadline, wait, again).await);
             let Some(blocking) = read.blocking.filter(|_| is_lost.load(Ordering::Relaxed)) else {
                 return response;
             };
@@ -340,7 +339,7 @@ impl Consensus for Client {
         let request = Request { method: Method::Order, body };
         let is_repeatable = order.is_repeatable();
         let again = |error: &RpcError| error.may_repeat(is_repeatable);
-        let result = self.inner.call_server(protocol::FIRST, request, deadline, WRITE_WAIT, again).await;
+        let result = self.inner.call_server(OLDEST_SUPPORTED, request, deadline, WRITE_WAIT, again).await;
         match result {
             Ok(response) => OrderAnswer::decode(&response)
                 .unwrap_or_else(|error| Err(OrderError::Refused(error.to_string()))),
@@ -354,7 +353,7 @@ impl Consensus for Client {
         let has_untried = self.inner.failures.load(Ordering::Relaxed) < self.inner.servers.borrow().len();
         let deadline = Instant::now() + if has_untried { STATUS_WAIT } else { Duration::ZERO };
         let request = Request { method: Method::Status, body: Bytes::new() };
-        let result = self.inner.call_server(protocol::FIRST, request, deadline, STATUS_WAIT, |_| true).await;
+        let result = self.inner.call_server(OLDEST_SUPPORTED, request, deadline, STATUS_WAIT, |_| true).await;
         let received =
             result.and_then(|response| decode::<ConsensusStatus>(&response).map_err(RpcError::from));
         let applied_index = self.inner.replica.load().index();

@@ -139,8 +139,7 @@ async fn try_follow(inner: &Inner, address: SocketAddr) -> anyhow::Result<()> {
                 snapshot.extend_from_slice(&piece);
                 if snapshot.len() as u64 >= total {
                     catalog = Catalog::from_bytes(&std::mem::take(&mut snapshot))?;
-                    // A server of an earlier version may send a snapshot while it is still receiving the log.
-                    // Installing that snapshot would empty this replica.
+                    // The snapshot of a server that is still receiving the log would empty this replica.
                     let has_some = inner.replica.load().index() > 0;
                     ensure!(
                         !has_some || catalog.cluster().is_some(),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use corediscover_base::protocol::OLDEST_SUPPORTED;
 use corediscover_host::tasks::Spawner;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -56,7 +57,7 @@ impl Channel {
     /// # Errors
     /// See [`RpcError`]. After a failure to connect, requests fail at once for a short time.
     pub async fn call(&self, method: Method, body: Bytes, wait: Duration) -> Result<Bytes, RpcError> {
-        self.call_speaking(method.protocol(), method, body, wait).await
+        self.call_speaking(OLDEST_SUPPORTED, method, body, wait).await
     }
 
     /// Like [`Self::call`], for a request that needs at least this protocol version. It is not sent to an

@@ -1,7 +1,7 @@
 //! Decides whether a connection between agents is encrypted, and how the peer must authenticate.
 //!
 //! Connections are protected by the cluster key, by CA-signed certificates, or by both. As long as neither is
-//! required, agents without them, such as those of release 0.1, are served in plaintext.
+//! required, agents without them are served in plaintext.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -37,7 +37,7 @@ pub enum RequiredCredential {
 
 impl RequiredCredential {
     /// The value that a rejection handshake carries in its version field. Its name field carries this enum's
-    /// `Display` string, which release 0.1 shows to the operator.
+    /// `Display` string.
     pub(super) fn version(self) -> u32 {
         match self {
             Self::Key => 0,
@@ -221,6 +221,7 @@ impl Encryption {
             Some(RpcError::Untrusted(_)) => {
                 "`corediscover tls cert create` creates certificates, and `reload` loads them"
             }
+            Some(RpcError::Outdated { .. }) => "the manual's page on upgrading describes the steps",
             Some(_) => return,
             None => {
                 self.0.complaints.lock().remove(&other);

@@ -25,12 +25,8 @@ const FRAMES_TOGETHER_MAX: usize = 64;
 /// Maximum capacity that the write buffer keeps after use, so that one snapshot does not hold memory forever.
 const BUFFER_BYTES_KEPT: usize = 256 << 10;
 const HEADER_BYTES: usize = 9;
-/// Maximum size of a frame body in bytes. A larger one would make the peer close the connection.
-pub(super) const BODY_BYTES_MAX: usize = FRAME_BYTES_MAX - HEADER_BYTES;
 
-/// The protocol version from which a single response may be split: all parts but the last have [`KIND_MORE`].
-pub(super) const PARTS_PROTOCOL: u32 = 4;
-/// Size of each of those parts in bytes.
+/// Size in bytes of the parts into which a long response is split. All parts but the last have [`KIND_MORE`].
 pub(super) const PART_BYTES: usize = 1 << 20;
 /// Maximum size of a split response in bytes. The limit exists because the parts are joined in memory.
 pub(super) const RESPONSE_BYTES_MAX: usize = 1 << 30;
@@ -41,7 +37,7 @@ pub(super) const KIND_ERROR: u8 = 0x81;
 pub(super) const KIND_MORE: u8 = 0x82;
 pub(super) const KIND_END: u8 = 0x83;
 /// No request has this id. An end frame with it announces that the server accepts no more requests on the
-/// connection. Earlier releases ignore that frame.
+/// connection.
 pub(super) const CLOSING_ID: u64 = 0;
 /// How long a connection whose key is no longer valid stays open for the responses to writes.
 pub(super) const DRAIN_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(5);

@@ -1,7 +1,7 @@
 //! Establishes a connection between agents: with TLS if both sides support it, otherwise in plaintext if that
 //! is allowed.
 //!
-//! The first byte shows whether the client uses TLS. Release 0.1, and agents that have neither a key nor a certificate,
+//! The first byte shows whether the client uses TLS. Agents that have neither a key nor a certificate
 //! do not understand TLS: the client then connects again without it.
 //!
 //! TLS is always version 1.3, without session resumption or early data. A server without a certificate from a

@@ -87,7 +87,7 @@ async fn shared_key_encrypts_and_plaintext_works_unless_a_key_is_required() {
         // During key rotation.
         ((&[1, 2], true), (&[2], true), by(2)),
         ((&[1], true), (&[2, 1], true), by(1)),
-        // During the migration to encryption, and with earlier releases.
+        // During the migration to encryption.
         ((&[1], false), (&[], false), plain),
         ((&[], false), (&[1], false), plain),
         ((&[1], false), (&[2], false), plain),

@@ -25,8 +25,8 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::frame::{
-    BODY_BYTES_MAX, CLOSING_ID, DRAIN_TIME_MAX, FRAMES_WAITING_MAX, Frame, KIND_CANCEL, KIND_END, KIND_ERROR,
-    KIND_MORE, KIND_RESPONSE, PART_BYTES, PARTS_PROTOCOL, RESPONSE_BYTES_MAX, in_time, read, write_all,
+    CLOSING_ID, DRAIN_TIME_MAX, FRAMES_WAITING_MAX, Frame, KIND_CANCEL, KIND_END, KIND_ERROR, KIND_MORE,
+    KIND_RESPONSE, PART_BYTES, RESPONSE_BYTES_MAX, in_time, read, write_all,
 };
 use super::handshake::{Established, accept};
 use super::{Answer, Handler, Hello, Identity, Method, RemoteError, Request, RpcError, enrollment};
@@ -228,7 +228,7 @@ impl Listener {
             match ended {
                 Ok(()) => {}
                 Err(error @ RpcError::Refused(_)) => tracing::warn!(%from, %error, "rejected an incoming RPC connection"),
-                Err(error) if error.is_about_trust() => {
+                Err(error) if error.is_lasting() => {
                     identity.encryption().note(from.ip(), Some(&error));
                 }
                 Err(error) => tracing::debug!(%from, %error, "an RPC connection ended"),
@@ -325,15 +325,13 @@ async fn respond(router: &Router, peer: &Hello, frame: Frame, out: &mpsc::Sender
         RPC_QUERY.add(method.is_read().into());
         RPC_ERROR.add(matches!(response, Answer::One(Err(_))).into());
     }
-    let may_split = peer.protocol >= PARTS_PROTOCOL;
-    let bytes_max = if may_split { RESPONSE_BYTES_MAX } else { BODY_BYTES_MAX };
     match response {
-        Answer::One(Ok(body)) if body.len() > bytes_max => {
+        Answer::One(Ok(body)) if body.len() > RESPONSE_BYTES_MAX => {
             let reason = format!("a response of {} bytes is too long", body.len());
             send(out, error(id, &RemoteError::Failed(reason))).await;
         }
         Answer::One(Ok(mut body)) => {
-            while may_split && body.len() > PART_BYTES {
+            while body.len() > PART_BYTES {
                 send(out, Frame { id, kind: KIND_MORE, body: body.split_to(PART_BYTES) }).await;
             }
             send(out, Frame { id, kind: KIND_RESPONSE, body }).await;

@@ -2,11 +2,14 @@
 
 use bytes::Bytes;
 use corediscover_agent_core::handle::{
-    Blocking, Freshness, NoLeader, OrderError, OrderReply, ProposeError, ReadMode, ServerRead,
+    Freshness, NoLeader, OrderError, OrderReply, ProposeError, ReadError, ReadMode,
 };
+use corediscover_agent_core::large_message::LargeMessage as _;
 use corediscover_base::names::ClusterId;
-use corediscover_catalog::state::{KvAnswer, KvQuery, Reply, ServerAnswer, ServerQuery};
+use corediscover_catalog::state::{Reply, ServerAnswer};
 use serde::{Deserialize, Serialize};
+
+use super::{RemoteError, RpcError};
 
 /// Response to [`super::Method::Propose`] and [`super::Method::ProposeHere`], whose request is an encoded
 /// command: the log index and the catalog's reply.
@@ -61,25 +64,18 @@ pub enum PromiseAnswer {
     InTouch,
 }
 
-/// Response to [`super::Method::Read`], whose request is a [`ServerRead`].
+/// Response to [`super::Method::Read`], whose request is a [`corediscover_agent_core::handle::ServerRead`].
 pub type ServerReadAnswer = Result<(ServerAnswer, Freshness), NoLeader>;
 
-/// Request of [`super::Method::KvRead`], the only read of server-only data that release 0.1 supports.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KvReadQuestion {
-    /// The KV entries to read.
-    pub query: KvQuery,
-    pub mode: ReadMode,
-    /// Set for a blocking query.
-    pub blocking: Option<Blocking>,
-}
-
-/// Response to [`KvReadQuestion`].
-pub type KvReadAnswer = Result<(KvAnswer, Freshness), NoLeader>;
-
-impl From<KvReadQuestion> for ServerRead {
-    fn from(request: KvReadQuestion) -> Self {
-        Self { query: ServerQuery::Keys(request.query), mode: request.mode, blocking: request.blocking }
+/// Decodes the outcome of a [`super::Method::Read`].
+pub(crate) fn read_outcome(outcome: Result<Bytes, RpcError>) -> Result<(ServerAnswer, Freshness), ReadError> {
+    match outcome {
+        Ok(response) => Ok(ServerReadAnswer::decode(&response).map_err(|_| NoLeader)??),
+        Err(RpcError::Remote(RemoteError::Failed(why))) => Err(ReadError::Failed(why)),
+        Err(error) => {
+            tracing::debug!(%error, "no server responded to a forwarded read");
+            Err(NoLeader.into())
+        }
     }
 }
 

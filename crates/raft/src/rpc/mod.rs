@@ -25,7 +25,6 @@ pub mod messages;
 mod probe;
 #[cfg(test)]
 pub(crate) mod recorded;
-mod server_read;
 #[cfg(test)]
 mod tests;
 mod wan;
@@ -38,7 +37,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use corediscover_agent_core::codec::RemoteError;
 use corediscover_base::names::ClusterId;
-use corediscover_base::protocol;
+use corediscover_base::protocol::{self, Outdated};
 use corediscover_host::net::{Network, Stream};
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
@@ -50,7 +49,6 @@ pub use self::connection::Connection;
 pub use self::encryption::{Certificates, Encryption, RequiredCredential, ServerTls};
 pub use self::listener::{Listener, Router};
 pub use self::probe::probe;
-pub use self::server_read::server_read;
 
 /// Version of the frame format, which must match on both sides. [`Hello::protocol`] determines which requests
 /// are supported.
@@ -62,7 +60,7 @@ pub const HANDSHAKE_WAIT: Duration = Duration::from_secs(3);
 /// Timeout for opening a connection.
 pub const CONNECT_WAIT: Duration = Duration::from_secs(1);
 
-/// The kind of a request.
+/// The kind of a request. The number 8 is retired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Method {
@@ -80,8 +78,6 @@ pub enum Method {
     Propose = 6,
     /// Returns the index that a consistent read must have applied.
     ReadIndex = 7,
-    /// Reads KV entries.
-    KvRead = 8,
     /// Streams the discovery data and its changes.
     Follow = 9,
     /// Returns the state of Raft.
@@ -109,7 +105,7 @@ pub enum Method {
 impl Method {
     fn from_byte(byte: u8) -> Option<Self> {
         use Method::{
-            Birth, Follow, KvRead, Order, OrderHere, Promise, Propose, ProposeHere, RaftAppend, RaftPreVote,
+            Birth, Follow, Order, OrderHere, Promise, Propose, ProposeHere, RaftAppend, RaftPreVote,
             RaftSnapshot, RaftTransfer, RaftVote, Read, ReadIndex, ReadIndexHere, Status,
         };
         [
@@ -120,7 +116,6 @@ impl Method {
             RaftTransfer,
             Propose,
             ReadIndex,
-            KvRead,
             Follow,
             Status,
             Birth,
@@ -137,18 +132,9 @@ impl Method {
         .find(|method| *method as u8 == byte)
     }
 
-    /// The protocol version that introduced this method. It is not sent to older agents.
-    pub fn protocol(self) -> u32 {
-        match self {
-            Self::Read => 2,
-            Self::FederatedRead | Self::FederatedWrite => 8,
-            _ => protocol::FIRST,
-        }
-    }
-
     /// Whether the method reads data or a read index.
     pub fn is_read(self) -> bool {
-        matches!(self, Self::ReadIndex | Self::ReadIndexHere | Self::KvRead | Self::Read)
+        matches!(self, Self::ReadIndex | Self::ReadIndexHere | Self::Read)
     }
 
     /// Whether a request must not be repeated while its outcome is unknown.
@@ -179,7 +165,7 @@ pub struct Hello {
     pub node: u64,
     /// The sender's name in the catalog.
     pub name: String,
-    /// The sender's protocol version. Release 0.1 does not send it.
+    /// The sender's protocol version. Release 0.1 does not send it, and must get the same refusal as other old releases.
     #[serde(default = "first_protocol")]
     pub protocol: u32,
 }
@@ -291,7 +277,8 @@ impl Identity {
         }
     }
 
-    /// Checks that `other` did not reject this agent, uses the same RPC version, and is not in another cluster.
+    /// Checks that `other` did not reject this agent, uses the same RPC version, is not in another cluster, and runs a
+    /// supported release.
     fn check(&self, other: &Hello) -> Result<(), RpcError> {
         if let Some(needed) = RequiredCredential::of_version(other.version) {
             return Err(RpcError::unproven(needed, other.clone()));
@@ -307,6 +294,10 @@ impl Identity {
                 "{} belongs to cluster {theirs}, but this agent belongs to cluster {ours}",
                 other.name
             ))),
+            _ if other.protocol < protocol::OLDEST_SUPPORTED => Err(RpcError::Outdated {
+                peer: Outdated { name: other.name.clone() },
+                cluster: other.cluster.clone(),
+            }),
             _ => Ok(()),
         }
     }
@@ -364,6 +355,13 @@ pub enum RpcError {
     /// One of the two agents does not accept the other's certificate; nothing was sent.
     #[error("certificate rejected: {0}")]
     Untrusted(String),
+    /// The other agent's release is too old; nothing was sent.
+    #[error("{peer}")]
+    Outdated {
+        peer: Outdated,
+        /// The other agent's cluster, if it is in one.
+        cluster: Option<ClusterId>,
+    },
     /// Not connected; the request was not sent.
     #[error("unreachable: {0}")]
     Unreachable(String),
@@ -396,12 +394,18 @@ impl RpcError {
         matches!(self, Self::Unproven { .. } | Self::Untrusted(_))
     }
 
+    /// Whether the other agent is alive, but no connection will succeed until an operator intervenes.
+    pub fn is_lasting(&self) -> bool {
+        self.is_about_trust() || matches!(self, Self::Outdated { .. })
+    }
+
     /// Whether the request was certainly not handled, so that a retry cannot execute it twice.
     pub fn nothing_done(&self) -> bool {
         match self {
             Self::Refused(_)
             | Self::Unproven { .. }
             | Self::Untrusted(_)
+            | Self::Outdated { .. }
             | Self::Unreachable(_)
             | Self::TooOld(_) => true,
             Self::Remote(error) => !matches!(error, RemoteError::Failed(_)),

@@ -29,6 +29,8 @@ pub async fn probe(addresses: &[String], port: u16) -> anyhow::Result<Option<Clu
                 tracing::info!(%address, %cluster, "a known machine is in a cluster, but rejected this machine: {needed}");
                 return Ok(Some(cluster));
             }
+            // The cluster may not have committed an entry, but bootstrapping a second one is the greater risk.
+            Err(RpcError::Outdated { cluster: Some(cluster), .. }) => return Ok(Some(cluster)),
             Err(error) => {
                 tracing::debug!(%address, %error, "a known machine does not respond");
                 continue;

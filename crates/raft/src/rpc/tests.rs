@@ -7,12 +7,13 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use corediscover_base::names::ClusterId;
+use corediscover_base::protocol::{CURRENT, OLDEST_SUPPORTED, Outdated};
 use corediscover_host::runtime;
 use corediscover_host::tasks::Tasks;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 
-use super::frame::{self, Frame, KIND_MORE, KIND_RESPONSE, PART_BYTES, RESPONSE_BYTES_MAX};
+use super::frame::{self, Frame, KIND_MORE, PART_BYTES, RESPONSE_BYTES_MAX};
 use super::{
     Answer, Channel, Connection, Handler, Hello, Identity, Listener, Method, RemoteError, Request, Router,
     RpcError,
@@ -39,7 +40,7 @@ impl Handler for Echo {
                 }));
                 Answer::Many(receiver)
             }
-            Method::KvRead => std::future::pending().await,
+            Method::ReadIndex => std::future::pending().await,
             Method::Read => Answer::One(Ok(Bytes::from(vec![0; RESPONSE_BYTES_MAX + 1]))),
             _ => Answer::One(Err(RemoteError::Failed("no".to_owned()))),
         }
@@ -80,7 +81,7 @@ async fn concurrent_requests_on_one_connection_get_their_own_responses() {
     assert_eq!(error, RpcError::Remote(RemoteError::Failed("no".to_owned())));
     let error = channel.call(Method::Birth, Bytes::new(), WAIT).await.unwrap_err();
     assert!(error.nothing_done(), "{error}");
-    let error = channel.call(Method::KvRead, Bytes::new(), Duration::from_millis(20)).await.unwrap_err();
+    let error = channel.call(Method::ReadIndex, Bytes::new(), Duration::from_millis(20)).await.unwrap_err();
     assert!(matches!(error, RpcError::Timeout(_)) && !error.nothing_done(), "{error}");
 }
 
@@ -109,25 +110,60 @@ async fn concurrent_split_responses_arrive_intact() {
     futures_util::future::join_all(calls).await;
 }
 
-/// An earlier release would skip the first parts, and take the last one for the whole response.
-#[tokio::test]
-async fn responses_are_split_only_for_peers_with_protocol_4() {
-    let tasks = Tasks::default();
-    let address = start(&tasks, None).await;
-    for (protocol, first_frame) in [(3, (KIND_RESPONSE, PART_BYTES + 1)), (4, (KIND_MORE, PART_BYTES))] {
-        let (reader, mut writer) = tokio::net::TcpStream::connect(address).await.unwrap().into_split();
-        let mut reader = frame::reader(reader);
-        let hello = Hello { protocol, ..Identity::new(2, "two", None).hello() };
-        frame::shake_hands(&mut reader, &mut writer, &hello).await.unwrap();
-        let (out, frames) = mpsc::channel(1);
-        let body = vec![0; PART_BYTES + 1].into();
-        out.send(Frame { id: 1, kind: Method::Propose as u8, body }).await.unwrap();
-        let response = tokio::select! {
-            ended = frame::write_all(frames, writer, || false) => panic!("{ended:?}"),
-            response = frame::read(&mut reader) => response.unwrap().unwrap(),
-        };
-        assert_eq!((response.kind, response.body.len()), first_frame);
+/// Opens a connection with this protocol version, sends a long request, and returns the first frame of the response.
+async fn first_response(address: SocketAddr, protocol: u32) -> Option<Frame> {
+    let (reader, mut writer) = tokio::net::TcpStream::connect(address).await.unwrap().into_split();
+    let mut reader = frame::reader(reader);
+    let hello = Hello { protocol, ..Identity::new(2, "two", None).hello() };
+    frame::shake_hands(&mut reader, &mut writer, &hello).await.unwrap();
+    let (out, frames) = mpsc::channel(1);
+    let body = vec![0; PART_BYTES + 1].into();
+    out.send(Frame { id: 1, kind: Method::Propose as u8, body }).await.unwrap();
+    tokio::select! {
+        _ = frame::write_all(frames, writer, || false) => None,
+        response = frame::read(&mut reader) => response.ok().flatten(),
     }
+}
+
+#[tokio::test]
+async fn long_responses_are_split() {
+    let tasks = Tasks::default();
+    let response = first_response(start(&tasks, None).await, OLDEST_SUPPORTED).await.unwrap();
+    assert_eq!((response.kind, response.body.len()), (KIND_MORE, PART_BYTES));
+}
+
+#[tokio::test]
+async fn outdated_client_is_not_served() {
+    let tasks = Tasks::default();
+    assert_eq!(first_response(start(&tasks, None).await, OLDEST_SUPPORTED - 1).await, None);
+}
+
+#[tokio::test]
+async fn outdated_server_is_refused_by_name_and_its_cluster_is_found() {
+    let tasks = Tasks::default();
+    let listener = tokio::net::TcpListener::bind("127.81.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let hello = Hello { protocol: OLDEST_SUPPORTED - 1, ..Identity::new(1, "one", Some(cluster(1))).hello() };
+    tasks.spawner().start_cancellable("outdated server", async move {
+        loop {
+            let (reader, mut writer) = listener.accept().await?.0.into_split();
+            frame::shake_hands(&mut frame::reader(reader), &mut writer, &hello).await?;
+        }
+    });
+    let channel = Channel::new(address, None, Identity::new(2, "two", None), tasks.spawner());
+    let error = channel.call(Method::Propose, Bytes::new(), WAIT).await.unwrap_err();
+    assert_eq!(error.to_string(), Outdated { name: "one".to_owned() }.to_string());
+    assert!(error.nothing_done() && error.is_lasting());
+    assert_eq!(super::probe(&[address.to_string()], 8300).await.unwrap(), Some(cluster(1)));
+}
+
+#[tokio::test]
+async fn request_of_a_later_protocol_version_is_not_sent() {
+    let tasks = Tasks::default();
+    let channel =
+        Channel::new(start(&tasks, None).await, None, Identity::new(2, "two", None), tasks.spawner());
+    let outcome = channel.call_speaking(CURRENT + 1, Method::Propose, Bytes::new(), WAIT).await;
+    assert_eq!(outcome, Err(RpcError::TooOld("one".to_owned())));
 }
 
 #[tokio::test]
@@ -179,7 +215,7 @@ async fn a_stop_fails_pending_requests_without_waiting_for_their_timeout() {
     let address = start(&server, None).await;
     let connection =
         Connection::open(address, &Identity::new(2, "two", None), &client.spawner()).await.unwrap();
-    let unanswered = connection.call(Method::KvRead, Bytes::new(), WAIT);
+    let unanswered = connection.call(Method::ReadIndex, Bytes::new(), WAIT);
     // Requests are sent in order, so the first one is pending when the second has its response.
     let stop = client.run_until(connection.call(Method::Status, Bytes::new(), WAIT));
     let (reply, stopped) = tokio::join!(biased; unanswered, stop);
@@ -195,7 +231,7 @@ async fn a_lost_connection_fails_pending_requests_and_is_reopened() {
     let address = start(&first, None).await;
     let channel = Channel::new(address, None, Identity::new(2, "two", None), tasks.spawner());
     channel.call(Method::Propose, Bytes::from("x"), WAIT).await.unwrap();
-    let waiting = channel.call(Method::KvRead, Bytes::new(), WAIT);
+    let waiting = channel.call(Method::ReadIndex, Bytes::new(), WAIT);
     let stopping = first.run_until(tokio::task::yield_now());
     let (waited, stopped) = tokio::join!(waiting, stopping);
     stopped.unwrap();
@@ -219,7 +255,7 @@ async fn requests_to_a_server_that_moved_fail_at_once() {
     let address = start(&tasks, None).await;
     let channel = Channel::new(address, None, Identity::new(2, "two", None), tasks.spawner());
     channel.call(Method::Propose, Bytes::from("x"), WAIT).await.unwrap();
-    let waiting = channel.call(Method::KvRead, Bytes::new(), Duration::from_hours(1));
+    let waiting = channel.call(Method::ReadIndex, Bytes::new(), Duration::from_hours(1));
     let moving = async {
         tokio::task::yield_now().await;
         channel.abandon();

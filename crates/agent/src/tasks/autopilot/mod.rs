@@ -13,6 +13,7 @@ use corediscover_agent_core::handle::{
     AutopilotHandle as CommandHandler, Consensus as _, NoLeader, Order, OrderError, OrderReply, ProposeError,
     Replica, ServerSelector, Topic,
 };
+use corediscover_base::protocol::OLDEST_SUPPORTED;
 use corediscover_catalog::state::{Catalog, Command, ServersCommand};
 use corediscover_catalog::sync::servers::{
     Action, AutopilotState, ConfiguredServer, Policy, RequestRejected, ServerChange, ServerMember, View,
@@ -179,7 +180,7 @@ impl AutopilotTask {
         {
             return last.members.clone();
         }
-        let members = usable(now.to_vec(), protocol);
+        let members = usable(now.to_vec(), protocol.max(OLDEST_SUPPORTED));
         *last = Some(UsableMembers { of: now, protocol, members: members.clone() });
         members
     }

@@ -1,5 +1,6 @@
 //! Chooses the client to promote to a server. The choice is deterministic.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -68,7 +69,7 @@ pub(super) enum Requirement {
 ///
 /// 1. A client whose nomination has failed comes after all others.
 /// 2. The operator's `server = true` comes first.
-/// 3. This release comes before earlier ones, which would hold back the cluster's protocol version.
+/// 3. A later protocol version comes before an earlier one, which would hold back that of the cluster.
 /// 4. The node that has been in the catalog longest comes first, because it is likely to keep running.
 pub(super) fn choose(
     now: Duration,
@@ -103,8 +104,8 @@ pub(super) fn choose(
         match judge(now, facts, &requirements, member, proof) {
             Err(why) => reasons.push(format!("{}: {why}", member.name)),
             Ok(age) => {
-                let is_older = protocol::of_tags(&member.tags) < protocol::CURRENT;
-                let rank = (failure.map(Failure::at), !is_preferred(member), is_older, age, &member.name);
+                let version = Reverse(protocol::of_tags(&member.tags));
+                let rank = (failure.map(Failure::at), !is_preferred(member), version, age, &member.name);
                 eligible.push((rank, member));
             }
         }
@@ -232,9 +233,16 @@ mod tests {
     }
 
     fn member(name: &str) -> Member {
-        let tags =
-            [("role", "node"), ("cluster", cluster().as_str()), ("id", name), ("spare", "1"), ("dc", "dc1")]
-                .map(|(tag, value)| (tag.to_owned(), value.to_owned()));
+        let version = protocol::CURRENT.to_string();
+        let tags = [
+            (protocol::TAG, version.as_str()),
+            ("role", "node"),
+            ("cluster", cluster().as_str()),
+            ("id", name),
+            ("spare", "1"),
+            ("dc", "dc1"),
+        ]
+        .map(|(tag, value)| (tag.to_owned(), value.to_owned()));
         Member {
             name: name.to_owned(),
             address: [10, 0, 0, 1].into(),
@@ -316,13 +324,18 @@ mod tests {
     #[test]
     fn ineligible_client_is_skipped_with_a_reason() {
         type Shortcoming = fn(&mut TestCluster);
-        let shortcomings: [(Shortcoming, &str); 12] = [
+        let shortcomings: [(Shortcoming, &str); 13] = [
+            (
+                |world| world.tag(1, protocol::TAG, "13"),
+                "it runs a release older than 0.5, which cannot serve in a cluster with release 0.6 or later: upgrade \
+                 it through release 0.5",
+            ),
             (
                 |world| {
                     for node in [0, 2] {
-                        world.tag(node, protocol::TAG, "2");
+                        world.tag(node, protocol::TAG, &(protocol::CURRENT + 1).to_string());
                     }
-                    world.catalog.apply(9, &Command::Protocol { number: 2 });
+                    world.catalog.apply(9, &Command::Protocol { number: protocol::CURRENT + 1 });
                 },
                 "its version is too old for the servers' log: upgrade it",
             ),
@@ -386,9 +399,9 @@ mod tests {
     }
 
     #[test]
-    fn prefers_configured_servers_and_then_the_current_release() {
+    fn prefers_configured_servers_and_then_the_latest_release() {
         let mut world = TestCluster::new();
-        world.tag(0, protocol::TAG, &protocol::CURRENT.to_string());
+        world.tag(0, protocol::TAG, &(protocol::CURRENT + 1).to_string());
         assert_eq!(world.choose(None, Requirement::Stable).as_deref(), Ok("a"));
         world.tag(2, "srv", "s");
         assert_eq!(world.choose(None, Requirement::Stable).as_deref(), Ok("c"));
@@ -430,7 +443,6 @@ mod tests {
         let mut world = TestCluster::new();
         world.tag(0, "role", "consul");
         world.tag(0, "srv", "va");
-        world.tag(1, protocol::TAG, "9");
         let choose = |world: &TestCluster| world.choose(Some("b"), Requirement::Stable);
         assert!(choose(&world).unwrap_err().contains("verify_incoming"));
         world.tag(1, "srv", "v");

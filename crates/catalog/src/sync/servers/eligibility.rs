@@ -11,11 +11,8 @@ use super::{ROLE_CLIENT, TAG_NOMINATION, TAG_SPARE};
 
 /// Tag with a member's [`ServerSettings`]. It is omitted if none of them is set.
 pub const TAG_SERVER_SETTINGS: &str = "srv";
-/// Tag with the [`Obstacle`] of a client that cannot become a server. Such a client omits [`TAG_SPARE`], so that
-/// leaders of earlier releases skip it too.
+/// Tag with the [`Obstacle`] of a client that cannot become a server. Such a client also omits [`TAG_SPARE`].
 pub const TAG_OBSTACLE: &str = "no_spare";
-/// The first protocol version whose agents announce these tags.
-const ANNOUNCED_SINCE: u32 = 9;
 /// How many ineligible clients a message lists with their reasons; the rest are only counted.
 const NAMED_MAX: usize = 3;
 
@@ -113,6 +110,9 @@ impl ServerRequirements {
     pub(super) fn check(&self, client: &Member) -> Result<(), String> {
         let lacks = |tag: &str| client.tags.get(tag).is_none_or(str::is_empty);
         let (version, settings) = (protocol::of_tags(&client.tags), ServerSettings::of(client));
+        if version < protocol::OLDEST_SUPPORTED {
+            return Err(protocol::Outdated { name: "it".to_owned() }.to_string());
+        }
         if version < self.protocol {
             return Err("its version is too old for the servers' log: upgrade it".to_owned());
         }
@@ -121,9 +121,6 @@ impl ServerRequirements {
         }
         if lacks(TAG_SPARE) || lacks(TAG_NODE_ID) {
             return Err("it has no data directory, or is configured not to become a server".to_owned());
-        }
-        if version < ANNOUNCED_SINCE {
-            return Ok(());
         }
         if self.verifies_incoming && !settings.verifies_incoming && lacks(TAG_KEYS) {
             return Err("it lacks the servers' setting verify_incoming, so it would accept anyone".to_owned());

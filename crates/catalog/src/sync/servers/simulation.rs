@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use corediscover_base::names::ClusterId;
+use corediscover_base::protocol;
 use corediscover_gossip::{Member, MemberStatus};
 
 use super::{Action, AutopilotState, ConfiguredServer, Mode, Policy, ServerChange, View};
@@ -122,6 +123,7 @@ impl SimulatedCluster {
             } else {
                 tags.insert("role".to_owned(), "node".to_owned());
                 tags.insert("spare".to_owned(), "1".to_owned());
+                tags.insert(protocol::TAG.to_owned(), protocol::CURRENT.to_string());
             }
             let status = if machine.up { MemberStatus::Alive } else { MemberStatus::Failed };
             let address = [10, 0, 0, u8::try_from(number).unwrap()].into();
