@@ -142,7 +142,6 @@ impl Server {
         let acl = Acl::new(Setup {
             settings: acls,
             keeps_tokens: false,
-            waits: false,
             data_dir: None,
             node: "n1".to_owned(),
             datacenter: "dc1".to_owned(),

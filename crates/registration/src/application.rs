@@ -161,7 +161,7 @@ mod tests {
             exposed: ["90/tcp".parse().unwrap()].into(),
             ..Facts::default()
         };
-        network::add_membership(&mut facts, "front", "10.188.0.2");
+        facts.cluster_networks.insert("front".to_owned(), "10.188.0.2".to_owned());
         let found = crate::read(&facts, &Rules::default()).services.into_iter();
         found
             .map(|DesiredService { service: Service { name, port, tags, check, .. }, .. }| {

@@ -33,6 +33,8 @@ pub struct Facts {
     pub network: NetworkMode,
     /// The container's address in each network, by network name. Empty addresses are omitted.
     pub addresses: BTreeMap<String, String>,
+    /// The container's address in each of the cluster's networks, by the network's name in the cluster.
+    pub cluster_networks: BTreeMap<String, String>,
 }
 
 impl Facts {

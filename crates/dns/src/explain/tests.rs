@@ -16,7 +16,6 @@ use corediscover_catalog::state::{
     Catalog, Check, Command, NodeRegistration, Registration, Service, ServiceAddress, TableCommand,
 };
 use corediscover_gossip::{Member, MemberList, MemberStatus};
-use corediscover_registration::network::add_membership;
 use corediscover_registration::service::META_CONTAINER;
 use corediscover_registration::{Hidden, Registered, RegisteredService, Rules, Survey};
 
@@ -439,7 +438,7 @@ fn name_in_a_container_network_is_explained_with_the_addresses_in_that_network()
 #[test]
 fn container_in_a_cluster_network_needs_only_an_exposed_port() {
     let mut facts = docker::Facts { published: BTreeMap::new(), ..nginx() };
-    add_membership(&mut facts, "back", "10.188.64.2");
+    facts.cluster_networks.insert("back".to_owned(), "10.188.64.2".to_owned());
     let found = with_container("box", facts, &[], true);
     assert_eq!(found.chains[0].missing().unwrap().text, "the container exposes no ports");
 }

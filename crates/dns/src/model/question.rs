@@ -99,36 +99,47 @@ pub struct Question {
     pub target: Target,
     /// The zone of the name, or the main zone if the name is outside our zones.
     pub zone: Name,
+    /// Set if the target is a service in a container network.
+    pub network: Option<ContainerNetwork>,
 }
 
 impl Question {
     pub fn parse(name: &Name, kind: RecordType, zones: &Zones) -> Self {
-        let (zone, target) = match zones.of(name) {
+        let (zone, Parsed { target, network }) = match zones.of(name) {
             Some(zone) => (zone, in_zone(name, kind, zone, &zones.datacenter)),
-            None => (&zones.primary, outside(name)),
+            None => (&zones.primary, outside(name).into()),
         };
-        Self { name: name.clone(), kind, target, zone: zone.clone() }
+        Self { name: name.clone(), kind, target, zone: zone.clone(), network }
     }
 
-    /// The container network in `[TAG.]SERVICE.NETWORK.network.consul`, in lower case. It is read from the name
-    /// because [`Target`] is a released type that cannot get new fields.
+    /// The container network in `[TAG.]SERVICE.NETWORK.network.consul` or `NAME.NETWORK.app.consul`.
     pub(crate) fn container_network(&self) -> Option<String> {
-        self.network_suffix().map(|(network, _)| String::from_utf8_lossy(network).to_ascii_lowercase())
+        self.network.as_ref().map(|network| network.name.clone())
     }
 
     /// Whether the name has the form `NAME.NETWORK.app.consul`.
     pub(crate) fn is_for_application(&self) -> bool {
-        self.network_suffix().is_some_and(|(_, word)| word.eq_ignore_ascii_case(APPLICATION.as_bytes()))
+        self.network.as_ref().is_some_and(|network| network.is_for_application)
     }
+}
 
-    fn network_suffix(&self) -> Option<(&[u8], &[u8])> {
-        let count = self.name.label_count().checked_sub(self.zone.label_count())?;
-        if count < 3 || !matches!(self.target, Target::Service { .. }) {
-            return None;
-        }
-        let mut labels = self.name.labels().skip(count - 2);
-        let (network, word) = (labels.next()?, labels.next()?);
-        is_network_suffix(network, word).then_some((network, word))
+/// The container network that a name is restricted to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ContainerNetwork {
+    /// In lower case.
+    name: String,
+    is_for_application: bool,
+}
+
+/// The interpretation of a name's labels.
+struct Parsed {
+    target: Target,
+    network: Option<ContainerNetwork>,
+}
+
+impl From<Target> for Parsed {
+    fn from(target: Target) -> Self {
+        Self { target, network: None }
     }
 }
 
@@ -147,37 +158,37 @@ fn is_network_suffix(network: &[u8], word: &[u8]) -> bool {
 }
 
 /// Interprets the labels as a name in a container network, or as a parent of such a name.
-fn in_network(labels: &[String]) -> Target {
+fn in_network(labels: &[String]) -> Parsed {
     match labels {
-        [word] if word == "network" || word == APPLICATION => Target::Between,
-        [names @ .., network, word]
-            if word == APPLICATION
-                && !names.is_empty()
-                && is_network_suffix(network.as_bytes(), word.as_bytes()) =>
-        {
-            Target::Service { name: names_service(network), tag: Some(names.join(".")) }
-        }
+        [word] if word == "network" || word == APPLICATION => Target::Between.into(),
         [parts @ .., network, word] if is_network_suffix(network.as_bytes(), word.as_bytes()) => {
-            parts.split_last().map_or(Target::Between, |(last, first)| service(first, last))
+            let Some((last, first)) = parts.split_last() else { return Target::Between.into() };
+            let is_for_application = word == APPLICATION;
+            let target = if is_for_application {
+                Target::Service { name: names_service(network), tag: Some(parts.join(".")) }
+            } else {
+                service(first, last)
+            };
+            Parsed { target, network: Some(ContainerNetwork { name: network.clone(), is_for_application }) }
         }
-        _ => Target::Nothing,
+        _ => Target::Nothing.into(),
     }
 }
 
-fn in_zone(name: &Name, kind: RecordType, zone: &Name, datacenter: &str) -> Target {
+fn in_zone(name: &Name, kind: RecordType, zone: &Name, datacenter: &str) -> Parsed {
     let count = name.label_count() - zone.label_count();
     if count == 0 {
-        return Target::Apex;
+        return Target::Apex.into();
     }
     let labels: Option<Vec<String>> = name
         .labels()
         .take(count)
         .map(|label| std::str::from_utf8(label).ok().map(str::to_ascii_lowercase))
         .collect();
-    let Some(labels) = labels else { return Target::Nothing };
+    let Some(labels) = labels else { return Target::Nothing.into() };
     match meaning(&labels, kind, datacenter) {
-        Some(target) => target,
-        None if has_names_below(&labels, datacenter) => Target::Between,
+        Some(target) => target.into(),
+        None if has_names_below(&labels, datacenter) => Target::Between.into(),
         None => in_network(&labels),
     }
 }

@@ -1,7 +1,6 @@
 //! The rules for containers in the cluster's networks, which every machine reaches at their own addresses.
 //!
-//! [`Facts`] and [`crate::Service`] are released types that cannot get new fields. Membership is therefore recorded under
-//! reserved keys of [`Facts::addresses`], which an image cannot influence, and of the service's metadata.
+//! A service's addresses in these networks are published under reserved keys of its metadata.
 
 #[cfg(test)]
 mod tests;
@@ -12,8 +11,6 @@ use corediscover_base::container::facts::{Facts, NetworkMode};
 
 use crate::remark::Remark;
 
-/// The prefix of the keys in [`Facts::addresses`] that name one of the cluster's networks.
-const MEMBER_PREFIX: &str = "corediscover.network=";
 /// The prefix of the metadata keys that hold a service's address in each network.
 pub(crate) const META_PREFIX: &str = "corediscover-network-";
 /// The proxy does not serve instances with this tag.
@@ -26,19 +23,14 @@ pub fn address_tag(network: &str) -> String {
     format!("network_{network}")
 }
 
-/// Records that the container has `address` in the cluster's network `network`.
-pub fn add_membership(facts: &mut Facts, network: &str, address: &str) {
-    facts.addresses.insert(format!("{MEMBER_PREFIX}{network}"), address.to_owned());
-}
-
 /// The cluster's networks that the container is in, sorted by name, each with the container's address.
 pub fn memberships(facts: &Facts) -> impl Iterator<Item = (&str, &str)> {
-    with_prefix(&facts.addresses, MEMBER_PREFIX)
+    facts.cluster_networks.iter().map(|(network, address)| (network.as_str(), address.as_str()))
 }
 
 /// Whether the container is in any of the cluster's networks.
 pub fn is_member(facts: &Facts) -> bool {
-    memberships(facts).next().is_some()
+    !facts.cluster_networks.is_empty()
 }
 
 /// The address in the network that the container was started in, or else in the first network by name. Only the
@@ -91,12 +83,6 @@ pub(crate) fn meta(facts: &Facts) -> impl Iterator<Item = (String, String)> {
 
 /// The addresses that [`meta`] has recorded, each with its [`address_tag`].
 pub(crate) fn tagged_addresses(meta: &BTreeMap<String, String>) -> impl Iterator<Item = (String, &str)> {
-    with_prefix(meta, META_PREFIX).map(|(network, address)| (address_tag(network), address))
-}
-
-fn with_prefix<'a>(
-    map: &'a BTreeMap<String, String>,
-    prefix: &'static str,
-) -> impl Iterator<Item = (&'a str, &'a str)> {
-    map.iter().filter_map(move |(key, value)| Some((key.strip_prefix(prefix)?, value.as_str())))
+    meta.iter()
+        .filter_map(|(key, address)| Some((address_tag(key.strip_prefix(META_PREFIX)?), address.as_str())))
 }

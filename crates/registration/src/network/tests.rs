@@ -3,7 +3,6 @@
 use corediscover_base::container::facts::{Binding, Facts, NetworkMode};
 use serde_json::{Value, json};
 
-use super::add_membership;
 use crate::confinement::{self, RegistryState, Trust};
 use crate::{Ownership, Rules, read};
 
@@ -29,8 +28,8 @@ fn outsider(variables: &str) -> Facts {
 
 fn member(variables: &str) -> Facts {
     let mut facts = outsider(variables);
-    add_membership(&mut facts, "front", FRONT);
-    add_membership(&mut facts, "back", BACK);
+    facts.cluster_networks.insert("front".to_owned(), FRONT.to_owned());
+    facts.cluster_networks.insert("back".to_owned(), BACK.to_owned());
     facts
 }
 

@@ -33,6 +33,7 @@ pub(super) fn facts_of(container: ContainerInspectResponse) -> Facts {
             .filter_map(|port| port.parse().ok())
             .collect(),
         addresses: addresses_of(&network),
+        cluster_networks: BTreeMap::new(),
         published: published_of(network),
         network: match mode.as_str() {
             "" | "default" | "bridge" => NetworkMode::Bridge,
@@ -69,8 +70,10 @@ fn state_of(state: &ContainerState) -> State {
         // Only Podman has this state.
         Some(ContainerStateStatusEnum::STOPPING) => State::Stopping,
         // A container with a restart policy is `restarting` between its exit and its next start.
+        // In Podman, it is `stopped` between its exit and its cleanup.
         Some(
             ContainerStateStatusEnum::EXITED
+            | ContainerStateStatusEnum::STOPPED
             | ContainerStateStatusEnum::DEAD
             | ContainerStateStatusEnum::RESTARTING,
         ) => State::Exited(state.exit_code.unwrap_or_default()),
@@ -196,5 +199,11 @@ mod tests {
         assert_eq!(names(&["web:2", "app:1"], &["app@sha256:1"]), ["app:1", "web:2"]);
         assert_eq!(names(&["<none>:<none>"], &["app@sha256:1"]), ["app@sha256:1"]);
         std::assert_matches!(names(&[], &["<none>@<none>"])[..], []);
+    }
+
+    #[test]
+    fn stopped_container_of_podman_has_exited() {
+        let state = serde_json::from_str(r#"{"Status": "stopped", "ExitCode": 3}"#).unwrap();
+        std::assert_matches!(super::state_of(&state), super::State::Exited(3));
     }
 }

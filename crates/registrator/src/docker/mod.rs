@@ -179,6 +179,7 @@ impl DockerEngine {
         if let Some(address) = network::default_address(&owner) {
             facts.network = NetworkMode::Container(Some(address.to_owned()));
             facts.addresses = owner.addresses;
+            facts.cluster_networks = owner.cluster_networks;
             return Ok(Inspected::new(facts, Role::Standalone));
         }
         let pod_labels = if is_infra { owner.labels.clone() } else { BTreeMap::new() };
@@ -201,7 +202,7 @@ impl DockerEngine {
 
     /// Returns `None` if the image is gone.
     async fn image(&self, id: &str) -> Result<Option<ImageInspect>, Error> {
-        match self.docker.inspect_image(id).await {
+        match docker_client::inspect_image(&self.docker, id).await {
             Ok(image) => Ok(Some(image)),
             Err(Error::DockerResponseServerError { status_code: 404, .. }) => Ok(None),
             Err(error) => Err(error),
@@ -238,7 +239,7 @@ fn default_socket() -> PathBuf {
     found.unwrap_or_else(|| PathBuf::from(SOCKET_DEFAULT))
 }
 
-/// Opens a connection and negotiates the API version.
+/// Creates a client, and checks that the engine responds.
 async fn open(host: &str) -> anyhow::Result<Docker> {
     if host.starts_with("tcp://") || host.starts_with("http://") {
         let wants_tls = std::env::var_os("DOCKER_TLS_VERIFY").is_some_and(|value| !value.is_empty());
@@ -249,7 +250,7 @@ async fn open(host: &str) -> anyhow::Result<Docker> {
     } else if !host.starts_with("unix://") {
         anyhow::bail!("use unix:///path/to/socket or tcp://host:port");
     }
-    Ok(docker_client::new(host, TIMEOUT_SECONDS)?.negotiate_version().await?)
+    Ok(docker_client::connect(host, TIMEOUT_SECONDS).await?)
 }
 
 #[async_trait]

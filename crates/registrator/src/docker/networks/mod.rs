@@ -15,7 +15,6 @@ use bollard::models::ContainerInspectResponse;
 use bollard::query_parameters::InspectNetworkOptions;
 use corediscover_base::container::facts::{Facts, NetworkMode};
 use corediscover_catalog::network::DOCKER_LABEL;
-use corediscover_registration::network::{add_membership, memberships};
 use parking_lot::Mutex;
 
 use super::facts::facts_of;
@@ -55,7 +54,7 @@ impl Networks {
             if let Some(address) = facts.addresses.get(&key).cloned()
                 && let Some(name) = self.name(docker, &id).await?
             {
-                add_membership(&mut facts, &name, &address);
+                facts.cluster_networks.insert(name, address);
             }
         }
         // Either `docker run` was given the network's ID, or the container has been disconnected from the network.
@@ -63,7 +62,7 @@ impl Networks {
             && !facts.addresses.contains_key(initial)
         {
             match inspect(docker, initial).await {
-                Ok(Some(name)) if memberships(&facts).any(|(own, _)| own == name) => {
+                Ok(Some(name)) if facts.cluster_networks.contains_key(&name) => {
                     facts.network = NetworkMode::Named(name);
                 }
                 // In a named network, the unpublished ports would count as directly reachable.
