@@ -1,4 +1,4 @@
-//! A test cluster whose machines can run the binary of either release.
+//! A test cluster whose machines can run the binary of any release.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -21,18 +21,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Which release a machine runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Release {
+    /// Release 0.4, which the new release refuses.
+    Older,
+    /// Release 0.5.
     Old,
     New,
 }
 
 impl Release {
-    /// The protocol version that an agent of this release announces. Release 0.1 announces none.
-    pub(crate) fn protocol(self) -> u32 {
-        let machine = Machine::agent("probe", &[]).launched_by(launcher(&self.program())).started();
-        let own = eventually(TIMEOUT, &format!("the {self} responds"), || machine.get("/v1/agent/self"));
-        own["Member"]["Tags"]["protocol"].as_str().map_or(1, |number| number.parse().unwrap())
-    }
-
     /// The path of this release's binary.
     pub(crate) fn program(self) -> PathBuf {
         let named = |variable: &str| {
@@ -45,8 +41,11 @@ impl Release {
             Some(path)
         };
         match self {
+            Self::Older => {
+                named("COREDISCOVER_OLDER").expect("set COREDISCOVER_OLDER to the binary of release 0.4")
+            }
             Self::Old => {
-                named("COREDISCOVER_OLD").expect("set COREDISCOVER_OLD to the earlier release's binary")
+                named("COREDISCOVER_OLD").expect("set COREDISCOVER_OLD to the binary of release 0.5")
             }
             Self::New => named("COREDISCOVER_PROGRAM").unwrap_or_else(binary),
         }
@@ -56,6 +55,7 @@ impl Release {
 impl fmt::Display for Release {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
+            Self::Older => "unsupported release",
             Self::Old => "old release",
             Self::New => "new release",
         })
@@ -168,7 +168,7 @@ impl Cluster {
 }
 
 /// The command prefix that makes a machine run `program`.
-fn launcher(program: &Path) -> Vec<String> {
+pub(crate) fn launcher(program: &Path) -> Vec<String> {
     ["sh", "-c", START_OTHER, program.to_str().unwrap()].map(str::to_owned).to_vec()
 }
 

@@ -1,14 +1,14 @@
-//! Rolling upgrade tests: a cluster under load is upgraded from an earlier release to this one and rolled
+//! Rolling upgrade tests: a cluster under load is upgraded from release 0.5 to this one and rolled
 //! back, one machine at a time.
 //!
-//! `COREDISCOVER_OLD` is the absolute path of the earlier release's binary. `COREDISCOVER_PROGRAM` is the
-//! path of the binary under test, and defaults to the one that Cargo built.
+//! `COREDISCOVER_OLD` is the absolute path of the binary of release 0.5. The module `refusal` also needs that of
+//! release 0.4 in `COREDISCOVER_OLDER`. `COREDISCOVER_PROGRAM` is the path of the binary under test, and defaults to
+//! the one that Cargo built.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-mod acls;
 mod cluster;
 mod load;
-mod new_feature;
+mod refusal;
 mod requests;
 mod rolling;
 mod secure_cluster;

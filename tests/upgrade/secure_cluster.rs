@@ -1,5 +1,5 @@
-//! Tests an upgrade of a secured cluster from release 0.3 or 0.4. Secure mode, tokens, units, logins and the CA must work
-//! on every machine at every stage, also after a rollback.
+//! Tests an upgrade of a secured cluster. Secure mode, tokens, units, routes, logins and the CA must work at every
+//! stage, also after a rollback.
 
 use std::fs;
 use std::path::Path;
@@ -10,7 +10,6 @@ use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, Release};
 use crate::load::Load;
-use crate::new_feature::{assert_data_is_refused, transfer_leadership};
 use crate::requests::{CHANGING, EVERYWHERE, KEYS, OUTSIDE_NODE};
 use crate::rolling::{assert_keys, exchange};
 use crate::support::machine::{self, Machine, TIMEOUT};
@@ -28,81 +27,19 @@ const SECURITY: &str = "/v1/operator/security";
 const CHANGES: &str = "/v1/scheduler/changes";
 const CLIENT: usize = 3;
 
-/// The scenario of [`crate::new_feature`] for an upgrade from release 0.3.
-pub(crate) fn pins_wait_for_the_last_old_server() {
+#[test]
+fn features_work_at_every_stage_of_an_upgrade_and_a_rollback() {
     let mut cluster = Cluster::formed(1, Release::Old, &FLAGS);
     let mut operator = Operator::secure(&cluster);
     let load = Load::on(&cluster);
-    upgrade_and_roll_back(&mut cluster, &load, &mut operator, |operator, new_server| {
-        for change in ["EnablePins", "Extend"] {
-            operator.assert_is_refused(new_server, change);
-        }
-        // An old server could not decode this query, so the agent responds itself.
-        let images = call(new_server, &operator.root, "GET", "/v1/agent/scheduler/images", &Value::Null);
-        assert_eq!(images, json!({}));
-    });
-
-    for number in [0, 1, 2] {
-        exchange(&mut cluster, &load, number, Release::New);
-    }
-    operator.enable_pins(&cluster.machines[0]);
-    operator.use_features(&cluster, "switched");
-    assert_data_is_refused(&mut cluster, &load, 1);
-    assert_keys(&cluster, &load.end());
-}
-
-/// The scenario of [`crate::new_feature`] for an upgrade from release 0.4.
-pub(crate) fn routes_of_applications_wait_for_the_last_old_server() {
-    let mut cluster = Cluster::formed(1, Release::Old, &FLAGS);
-    let mut operator = Operator::secure(&cluster);
-    let load = Load::on(&cluster);
-    upgrade_and_roll_back(&mut cluster, &load, &mut operator, Operator::enable_pins);
-
-    for number in [0, 1] {
-        exchange(&mut cluster, &load, number, Release::New);
-    }
-    transfer_leadership(&cluster, 0, &operator.root);
-    operator.define_application(&cluster.machines[0]);
-    // The old release would refuse the data if the leader had already written the table.
-    for release in [Release::Old, Release::New] {
-        exchange(&mut cluster, &load, 1, release);
-    }
-    assert!(!operator.sees_route(&cluster.machines[0]));
-
-    exchange(&mut cluster, &load, 2, Release::New);
-    eventually(TIMEOUT, "the application has its route", || {
-        operator.sees_route(&cluster.machines[1]).then_some(())
-    });
-    operator.use_features(&cluster, "switched");
-    assert_data_is_refused(&mut cluster, &load, 1);
-    assert_keys(&cluster, &load.end());
-}
-
-/// The scenario of [`crate::new_feature`] for two releases with the same protocol version. No feature waits for the
-/// last old server, and none prevents a rollback.
-pub(crate) fn features_work_in_a_mixed_cluster() {
-    let mut cluster = Cluster::formed(1, Release::Old, &FLAGS);
-    let mut operator = Operator::secure(&cluster);
-    let load = Load::on(&cluster);
-    upgrade_and_roll_back(&mut cluster, &load, &mut operator, Operator::enable_pins);
-    assert_keys(&cluster, &load.end());
-}
-
-/// Uses the features at every stage. While only one server is new, `while_mixed` is called with that server: first with
-/// a new leader, and then with an old one.
-fn upgrade_and_roll_back(
-    cluster: &mut Cluster,
-    load: &Load,
-    operator: &mut Operator,
-    while_mixed: fn(&Operator, &Machine),
-) {
-    operator.use_features(cluster, "old");
-    exchange(cluster, load, 0, Release::New);
+    operator.use_features(&cluster, "old");
+    exchange(&mut cluster, &load, 0, Release::New);
     for (leader, stage) in [(0, "new-leader"), (1, "old-leader")] {
-        transfer_leadership(cluster, leader, &operator.root);
-        operator.use_features(cluster, stage);
-        while_mixed(operator, &cluster.machines[0]);
+        transfer_leadership(&cluster, leader, &operator.root);
+        operator.use_features(&cluster, stage);
+        operator.enable_pins(&cluster.machines[0]);
     }
+    operator.define_application(&cluster.machines[0]);
     let stages: [(&[usize], Release, &str); 4] = [
         (&[2, 1], Release::New, "old-client"),
         (&[CLIENT], Release::New, "upgraded"),
@@ -111,10 +48,27 @@ fn upgrade_and_roll_back(
     ];
     for (numbers, release, stage) in stages {
         for &number in numbers {
-            exchange(cluster, load, number, release);
+            exchange(&mut cluster, &load, number, release);
         }
-        operator.use_features(cluster, stage);
+        operator.use_features(&cluster, stage);
+        eventually(TIMEOUT, &format!("{stage}: the application has its route"), || {
+            operator.sees_route(&cluster.machines[1]).then_some(())
+        });
     }
+    assert_keys(&cluster, &load.end());
+}
+
+fn transfer_leadership(cluster: &Cluster, to: usize, token: &str) {
+    let path = format!("/v1/operator/raft/transfer-leader?id={}&token={token}", cluster.machines[to].name);
+    eventually(TIMEOUT, &format!("{} is the leader", cluster.machines[to].name), || {
+        let leads = cluster.leader() == to;
+        if !leads {
+            // If the request is rejected or the response is lost, the next poll retries.
+            cluster.machines[to].put_once(&path, "");
+        }
+        leads.then_some(())
+    });
+    cluster.wait_until_healthy("the leadership was transferred");
 }
 
 /// Uses the features, and remembers the results that later stages must still find.
@@ -207,16 +161,6 @@ impl Operator {
     fn sees_route(&self, machine: &Machine) -> bool {
         !call(machine, &self.root, "GET", "/v1/network/routes", &Value::Null)["Services"]["shop-web"]
             .is_null()
-    }
-
-    fn assert_is_refused(&self, machine: &Machine, change: &str) {
-        let path = format!("{CHANGES}?token={}", self.root);
-        eventually(TIMEOUT, &format!("{change} is refused because of an old server"), || {
-            let (status, _, body) = machine.request("PUT", &path, json!([change]).to_string().as_bytes())?;
-            let body = String::from_utf8_lossy(&body);
-            assert!(status >= 500, "{status}: {body}");
-            body.contains("an earlier version").then_some(())
-        });
     }
 
     fn log_in(&mut self, machine: &Machine) {
