@@ -155,27 +155,20 @@ fn release_0_1_server_starts_with_its_data() {
 }
 
 #[test]
-fn machine_upgraded_from_release_0_1_enforces_acls_only_after_acl_bootstrap() {
-    let flags = ["-server", "-bootstrap", "-hcl", ACLS];
-    let mut old = machine("fixture", &flags, "server");
-    let mut new = Machine::agent("new", &flags);
-    let refuses = |machine: &Machine| {
-        let asked = machine.request("GET", "/v1/agent/self", b"");
-        asked.is_some_and(|(status, ..)| status == 403).then_some(())
-    };
+fn machine_on_which_release_0_1_ignored_acls_starts_only_once_the_operator_enforces_them() {
+    let mut old = machine("fixture", &["-server", "-bootstrap", "-hcl", ACLS], "server").started();
+    assert_eq!(old.ended(), Some(1), "{}", old.log());
+    let file = old.data().join("protection");
+    let fix = format!("echo required > {}", file.display());
+    assert!(old.log().contains("release 0.1") && old.log().contains(&fix), "{}", old.log());
+    assert_eq!(old.types(&fix).0, 0);
     old.start();
-    new.start();
-    formed(&[&old], 1);
-    assert!(old.log().contains("open to anyone who can reach it"), "{}", old.log());
-    let (_, status, _) = old.command(&["status"]);
-    assert!(status.contains("enables ACLs, but they are not enforced until the first"), "{status}");
-    eventually(TIMEOUT, "a new machine enforces ACLs from the start", || refuses(&new));
-    let (code, _, error) = old.command(&["acl", "bootstrap"]);
-    assert_eq!((code, &*error), (0, ""));
-    eventually(TIMEOUT, "ACLs are enforced", || refuses(&old));
-    old.stop();
-    old.start();
-    eventually(TIMEOUT, "ACLs are enforced after a restart", || refuses(&old));
+    eventually(TIMEOUT, "ACLs are enforced", || {
+        old.request("GET", "/v1/agent/self", b"").filter(|(status, ..)| *status == 403)
+    });
+    eventually(TIMEOUT, "the first token is created", || {
+        (old.command(&["acl", "bootstrap"]).0 == 0).then_some(())
+    });
 }
 
 #[test]
@@ -382,6 +375,8 @@ fn data_file_in_a_newer_format_is_rejected_with_its_path() {
         ("former", &["-server", "-bootstrap-expect", "3"], "raft-life.json"),
     ] {
         let mut machine = machine("fixture", flags, fixture);
+        // Without this file, an agent with ACLs would refuse the data of release 0.1 for another reason.
+        fs::write(machine.data().join("protection"), "required\n").unwrap();
         let path = machine.data().join(file);
         fs::write(&path, NEWER_FORMAT).unwrap();
         machine.start();

@@ -31,7 +31,7 @@ impl Client {
     /// `PUT /v1/agent/leave/prepare`: replaces the agent if it is a server, and checks that it could leave.
     ///
     /// # Errors
-    /// Same as [`Client::leave_with`]. Releases before 0.4 respond with status 404.
+    /// Same as [`Client::leave_with`].
     pub async fn prepare_leave(&self) -> Result<(), ClientError> {
         let reply = self
             .request_within(Method::PUT, "/v1/agent/leave/prepare", &[], Bytes::new(), LEAVE_TIME_MAX)

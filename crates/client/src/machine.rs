@@ -170,7 +170,7 @@ impl Client {
         }
     }
 
-    /// Whether the agent's security mode is `on`. Consul and earlier releases do not have the route.
+    /// Whether the agent's security mode is `on`. Consul does not have the route.
     async fn is_secured(&self) -> Result<bool, ClientError> {
         let request = self.http.get(format!("{}{SECURITY_PATH}", self.base)).timeout(REQUEST_TIME_MAX);
         let response = self.send_once(request, None).await?;

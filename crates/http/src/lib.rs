@@ -82,5 +82,5 @@ pub use self::settings::headers::ResponseHeaders;
 pub use self::settings::limits::Limits;
 pub use self::transport::in_process::{InProcessApi, InsideReply};
 pub use self::transport::listeners::{Address, AddressError, Listeners, bind};
-pub use self::transport::server::{run, start, start_with};
+pub use self::transport::server::run;
 pub use self::ui::UiAccess;

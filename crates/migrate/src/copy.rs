@@ -52,10 +52,7 @@ impl Migration {
             Ok(reply) if reply.status == 405 => reply,
             Ok(reply) if matches!(reply.status, 200 | 404) => {
                 return Err(fault(
-                    format!(
-                        "the agent at {} is Consul, or an earlier release of corediscover",
-                        self.ours.client.address()
-                    ),
+                    format!("the agent at {} is Consul", self.ours.client.address()),
                     "set --http-addr to an agent of the new cluster",
                 ));
             }

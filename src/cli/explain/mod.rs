@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 
 use corediscover_base::url::escape;
 use corediscover_catalog::schedule::overview::{Overview, UnitView};
-use corediscover_client::{Client, ClientError};
+use corediscover_client::Client;
 use corediscover_dns::explain::{Explanation, Kind, Link, State, Step};
 use corediscover_doctor::status::instances::EXPLAIN_PATH;
 use corediscover_fleet::model::schedule::whole_name;
-use corediscover_host::hint::{advise, causes};
+use corediscover_host::hint::causes;
 
 use super::connection::{self, ConnectionArgs, READ_INSTANCES, note_filtering};
 use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on, hints, remote};
@@ -61,7 +61,7 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
     });
     let (explanation, unseen) = block_on(async {
         let mut explanation = fetch(&client, name, &args.connection).await?;
-        // Older agents do not allow for ACLs, and no agent considers rules that hide single nodes.
+        // The agent does not consider ACL rules that hide single nodes.
         let may_hide = client.may_be_filtered();
         explanation.allow_for_acls(may_hide && explanation.kind == Kind::Nothing, |_| may_hide);
         if is_remote || remote::tunnel().is_some() {
@@ -126,12 +126,5 @@ pub(crate) fn run(args: &Args, output: &mut Output) -> anyhow::Result<u8> {
 async fn fetch(client: &Client, name: &str, args: &ConnectionArgs) -> anyhow::Result<Explanation> {
     let path = format!("{EXPLAIN_PATH}{}", escape(name.trim()));
     let response = client.get_json::<Explanation>(&path, &args.query()).await;
-    let is_old = matches!(&response, Err(ClientError::Status { code: 404, .. }));
-    connection::explain(response, "cannot explain the name").map_err(|error| {
-        if is_old {
-            advise(error, "the agent is too old for `explain`: upgrade it, or query another agent")
-        } else {
-            error
-        }
-    })
+    connection::explain(response, "cannot explain the name")
 }

@@ -269,6 +269,10 @@ fn cluster_fixes_run_despite_their_trailing_comments() {
         (plain(voter), systemctl("<start>")),
         (plain(Disagreement::NoLeader), systemctl("<restart>")),
         (plain(Disagreement::Clusters(2)), systemctl("<restart>")),
+        (
+            plain(Disagreement::Outdated(corediscover_base::protocol::Outdated { name: "m2".to_owned() })),
+            systemctl("<restart>"),
+        ),
         (plain(Disagreement::Open("acl".to_owned())), systemctl("<cat>")),
         (plain(Disagreement::NoReport("gone".to_owned())), "corediscover <status>\n".to_owned()),
         (plain(Disagreement::Reboot("late".to_owned())), "corediscover <reboot> <release>\n".to_owned()),

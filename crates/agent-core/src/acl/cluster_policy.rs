@@ -31,8 +31,6 @@ const SAVE_RETRY: Duration = Duration::from_secs(30);
 pub(super) struct State {
     /// The agent's own configuration.
     pub(super) own: Enforcement,
-    /// Whether `own` is suspended until the cluster has tokens.
-    pub(super) waits: bool,
     /// The cluster's policy; only a lower bound while `is_known` is false.
     pub(super) cluster: Enforcement,
     pub(super) is_known: bool,
@@ -73,7 +71,7 @@ impl State {
 
     /// The policy that would apply without the security mode.
     pub(super) fn configured(self) -> Enforcement {
-        if self.waits { self.cluster } else { self.cluster.stricter(self.own) }
+        self.cluster.stricter(self.own)
     }
 }
 

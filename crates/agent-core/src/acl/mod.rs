@@ -54,7 +54,6 @@ pub use self::store::persist_tokens;
 pub use self::table_rows::TableRows;
 use self::tokens::OwnTokens;
 pub use self::tokens::TokenKind;
-pub use self::upkeep::begun;
 use crate::cluster::{Consensus, Replica};
 
 /// An agent's ACL state. Cheap to clone. The default value has ACLs disabled and allows everything.
@@ -67,8 +66,6 @@ pub struct Setup {
     pub settings: Settings,
     /// Whether tokens set through the API are persisted in the data directory.
     pub keeps_tokens: bool,
-    /// Whether enforcement is deferred until the cluster has tokens.
-    pub waits: bool,
     pub data_dir: Option<PathBuf>,
     pub node: String,
     pub datacenter: String,
@@ -125,7 +122,7 @@ impl Acl {
     }
 
     fn under(setup: Setup, remembered: Remembered) -> anyhow::Result<Self> {
-        let Setup { settings, keeps_tokens, waits, data_dir, node, datacenter, replica, consensus } = setup;
+        let Setup { settings, keeps_tokens, data_dir, node, datacenter, replica, consensus } = setup;
         let (store, stored) = Store::open(data_dir.as_deref(), keeps_tokens)?;
         let mut known = Cache::default();
         for (secret, identity) in stored.identities {
@@ -133,7 +130,6 @@ impl Acl {
         }
         let state = State {
             own: Enforcement::of(&settings),
-            waits,
             cluster: replica
                 .load()
                 .table::<AclEnforcement>()
@@ -167,11 +163,6 @@ impl Acl {
     }
 
     /// Whether the configuration or the cluster's policy enables ACLs.
-    pub fn is_enabled(&self) -> bool {
-        self.0.as_ref().is_some_and(|acl| acl.settings.enabled) || self.is_in_force()
-    }
-
-    /// Whether ACLs are enforced. False while the agent waits for the cluster to have tokens.
     pub fn is_in_force(&self) -> bool {
         self.enforced().is_on()
     }

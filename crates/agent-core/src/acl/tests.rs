@@ -129,7 +129,6 @@ fn setup(server: &Arc<Server>, replica: Arc<Replica>) -> Setup {
             ..Settings::default()
         },
         keeps_tokens: false,
-        waits: false,
         data_dir: None,
         node: "c1".to_owned(),
         datacenter: "dc1".to_owned(),
@@ -279,7 +278,7 @@ async fn dns_keeps_its_permissions_after_a_restart_without_servers() {
     let acl = start(SECRET);
     assert_eq!(nodes(&acl), 0, "the token is not resolved yet");
     let stop = CancellationToken::new();
-    let upkeep = tokio::spawn(acl.clone().keep_up(|| (), stop.clone()));
+    let upkeep = tokio::spawn(acl.clone().keep_up(stop.clone()));
     let is_kept = || nodes(&acl) == 1 && dir.path().join("acl.json").exists();
     poll(TIMEOUT, "the token is resolved and persisted", is_kept).await;
     stop.cancel();
@@ -288,27 +287,6 @@ async fn dns_keeps_its_permissions_after_a_restart_without_servers() {
     assert_eq!((nodes(&start(SECRET)), nodes(&start("another token"))), (1, 0));
     let written = std::fs::read_to_string(dir.path().join("acl.json")).unwrap();
     assert!(!written.contains(SECRET), "{written}");
-}
-
-#[tokio::test]
-#[allow(clippy::disallowed_methods, reason = "the test spawns its own task")]
-async fn waiting_agent_allows_everything_until_the_cluster_has_tokens() {
-    let server = Server::new();
-    let empty = Arc::new(Server::empty());
-    for (server, begins) in [(&empty, false), (&server, true)] {
-        let acl = Acl::new(Setup { waits: true, ..client(server) }).unwrap();
-        assert!(acl.is_enabled() && !acl.is_in_force());
-        assert_eq!(may_read(&acl, "anything", "a").await, Ok(true));
-        let (begun, stop) = (Arc::new(AtomicBool::default()), CancellationToken::new());
-        let note = begun.clone();
-        let upkeep =
-            tokio::spawn(acl.clone().keep_up(move || note.store(true, Ordering::Relaxed), stop.clone()));
-        let is_decided = || server.questions() > 0 && acl.is_in_force() == begins;
-        poll(TIMEOUT, "the agent has queried the server", is_decided).await;
-        stop.cancel();
-        upkeep.await.unwrap().unwrap();
-        assert_eq!(begun.load(Ordering::Relaxed), begins);
-    }
 }
 
 /// A server that maintains token revisions, and a client that has cached [`SECRET`].
@@ -373,7 +351,7 @@ async fn idle_token_survives_a_policy_change_followed_by_an_outage() {
         tokio::time::sleep(TTL).await;
         stop.cancel();
     };
-    tokio::join!(acl.clone().keep_up(|| (), stop.clone()), change).0.unwrap();
+    tokio::join!(acl.clone().keep_up(stop.clone()), change).0.unwrap();
     server.is_there.store(false, Ordering::Relaxed);
     assert_eq!(may_read(&acl, SECRET, "a").await, Ok(true));
 }

@@ -1,5 +1,4 @@
-//! The background task for ACLs: keeps the permissions for DNS queries up to date, and enables ACLs once the
-//! cluster has tokens.
+//! The background task for ACLs: keeps the permissions for DNS queries up to date.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,21 +22,12 @@ use super::known::{FilteredViews, ResolvedToken};
 use super::resolve::{RESPONSE_TIMEOUT, now};
 use super::tokens::TokenKind;
 use super::{Acl, Inner};
-use crate::cluster::{ProposeError, ReadMode, Replica, ServerRead, Topic};
+use crate::cluster::{ProposeError, ReadMode, ServerRead, Topic};
 
 /// The tokens for DNS questions, in order of precedence.
 pub(super) const FOR_DNS: [TokenKind; 2] = [TokenKind::Dns, TokenKind::Default];
 /// Retry delay when no server is reachable.
 const RETRY: Duration = Duration::from_secs(1);
-
-/// Completes when the replica of a server has tokens.
-pub async fn begun(replica: &Arc<Replica>) {
-    let mut tokens = replica.watch(Topic::Table(AclTokens::NAME));
-    // A table that was never modified has index 1.
-    while replica.load().table_index::<AclTokens>() <= 1 {
-        tokens.changed().await;
-    }
-}
 
 impl Acl {
     /// Writes the built-in policies and tokens if the cluster has none yet. Called when an operator enables
@@ -49,7 +39,7 @@ impl Acl {
         let Some(acl) = &self.0 else { return Ok(()) };
         // The leader writes the built-ins on its own only if it enforces ACLs, which is not yet the case
         // while the servers are being reconfigured.
-        if !acl.state().waits && acl.has_tokens().await != Some(false) {
+        if acl.has_tokens().await != Some(false) {
             return Ok(());
         }
         for command in plan_acl(&acl.replica.snapshot(), None, rand::random(), now()) {
@@ -58,26 +48,15 @@ impl Acl {
         Ok(())
     }
 
-    /// Whether the cluster has tokens; false if no server responds quickly.
-    pub async fn cluster_has_tokens(&self) -> bool {
-        let Some(acl) = &self.0 else { return false };
-        timeout(RESPONSE_TIMEOUT, acl.has_tokens()).await == Ok(Some(true))
-    }
-
-    /// Runs until `stop` is cancelled. Calls `begun` when the cluster has tokens and deferred enforcement
-    /// starts.
+    /// Runs until `stop` is cancelled.
     ///
     /// # Errors
     /// Never.
-    pub async fn keep_up(
-        self,
-        begun: impl Fn() + Send + Sync,
-        stop: CancellationToken,
-    ) -> anyhow::Result<()> {
+    pub async fn keep_up(self, stop: CancellationToken) -> anyhow::Result<()> {
         if let Some(acl) = &self.0 {
             tokio::select! {
                 () = stop.cancelled() => {}
-                never = acl.follow(begun) => never,
+                never = acl.follow() => never,
                 never = acl.refresh_outdated() => never,
             }
         }
@@ -87,7 +66,7 @@ impl Acl {
 }
 
 impl Inner {
-    async fn follow(self: &Arc<Self>, begun: impl Fn() + Send + Sync) -> ! {
+    async fn follow(self: &Arc<Self>) -> ! {
         let mut states = self.state.subscribe();
         loop {
             let state = *states.borrow_and_update();
@@ -95,13 +74,13 @@ impl Inner {
                 biased;
                 // The sender lives as long as `self`.
                 _ = states.changed() => {}
-                never = self.follow_in(state, &begun) => never,
+                never = self.follow_in(state) => never,
             }
         }
     }
 
     /// Runs until `state` changes.
-    async fn follow_in(self: &Arc<Self>, state: State, begun: &(impl Fn() + Sync)) -> ! {
+    async fn follow_in(self: &Arc<Self>, state: State) -> ! {
         let tables = [AclTokens::NAME, AclPolicies::NAME, AclRoles::NAME, PreparedQueries::NAME];
         let mut tables = tables.map(|table| self.replica.watch(Topic::Table(table)));
         let needs_tokens = state.is_known && state.enforced().is_on();
@@ -109,22 +88,17 @@ impl Inner {
         if !(needs_tokens && timeout(RESPONSE_TIMEOUT, self.follow_dns()).await == Ok(true)) {
             self.set_dns_without_server(state);
         }
-        if !needs_tokens && !state.waits {
+        if !needs_tokens {
             std::future::pending::<!>().await;
         }
         loop {
-            if state.waits && self.has_tokens().await == Some(true) {
-                tracing::info!("the cluster has ACLs: this agent enforces them from now on");
-                begun();
-                self.state.send_modify(|state| state.waits = false);
-            }
             let secrets =
                 self.query_tokens().into_iter().map(Secret::from).chain([self.tokens.first_of(&FOR_DNS)]);
             let secrets: Vec<_> = secrets.map(|secret| secret.hash()).collect();
             let mut tokens: Vec<_> =
                 secrets.iter().map(|secret| self.replica.watch(Topic::Tokens(secret.group()))).collect();
             let began = now();
-            let is_done = !needs_tokens || self.follow_dns().await;
+            let is_done = self.follow_dns().await;
             self.known.lock().rest();
             let expiry = self.next_expiry(&secrets, began);
             let changed =

@@ -73,7 +73,7 @@ pub enum ProposeError {
     Unavailable(String),
 }
 
-/// Marks a refusal because a table is full. Agents of earlier releases could not decode a variant of its own.
+/// Marks a refusal because a table is full. Agents of release 0.5 could not decode a variant of its own.
 const OVER_LIMIT: &str = "Limit reached: ";
 
 impl ProposeError {
@@ -155,7 +155,7 @@ pub struct ConsensusStatus {
     pub leader_name: Option<String>,
     /// Index of the last log entry.
     pub last_log_index: u64,
-    /// Term of the last log entry; absent from servers of the first release.
+    /// Term of the last log entry; `None` on a client that reaches no server.
     #[serde(default)]
     pub last_log_term: Option<u64>,
     /// Index of the last committed entry.

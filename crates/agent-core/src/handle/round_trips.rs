@@ -27,8 +27,7 @@ impl RoundTrips {
         self.note.send_replace(note);
     }
 
-    /// Subscribes to the round trips that this agent measures from now on. Members that run release 0.1 are
-    /// never measured.
+    /// Subscribes to the round trips that this agent measures from now on.
     pub fn subscribe(&self) -> broadcast::Receiver<RoundTrip> {
         self.measured.subscribe()
     }

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
+use corediscover_agent_config::Settings;
 use corediscover_agent_core::handle::{ClusterKeys, Replica, Topic};
 use corediscover_agent_core::join_address::rpc_address;
 use corediscover_catalog::sync::servers::ServerSettings;
@@ -24,7 +25,6 @@ use tokio_util::sync::CancellationToken;
 use super::bootstrap::Decided;
 use super::members::{AnnouncedRole, ClusterInfo, PromotionTags, TagSource};
 use super::{bootstrap, copied_disk, members};
-use crate::config::Settings;
 use crate::keys::key_store::KeyStore;
 use crate::keys::{plain_text, rpc_certificates};
 use crate::membership::{BoundGossip, Gossip};
@@ -220,7 +220,7 @@ impl ClusterNode {
         let (name, members) = (self.settings.node_name.clone(), gossip.changes());
         let (prober, consensus) = (gossip.clone(), roles.consensus());
         let connectivity = move || leader::Connectivity::of(prober.unanswered_for(), consensus.freshness());
-        leader::follow_dead_nodes_with(
+        leader::follow_dead_nodes(
             connectivity,
             name,
             self.replica.clone(),

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use corediscover_agent_config::Settings;
 use corediscover_agent_core::handle::Replica;
 use corediscover_catalog::sync::servers::Policy;
 use corediscover_host::tasks::Spawner;
@@ -14,7 +15,6 @@ use tokio::sync::watch;
 
 use super::Machine;
 use super::recovery_promise::PromiseHandler;
-use crate::config::Settings;
 use crate::data_dir;
 use crate::membership::{Gossip, follow_servers};
 use crate::tasks::autopilot::AutopilotTask;
@@ -125,15 +125,7 @@ impl RunningServer {
         group.start("scheduler", scheduler.run(context, leading.clone(), group.stop_token()));
         let prober = gossip.clone();
         let unanswered_for = move || prober.unanswered_for();
-        leader::start_with(
-            unanswered_for,
-            leader_settings,
-            replica,
-            consensus,
-            gossip.changes(),
-            leading,
-            group,
-        );
+        leader::start(unanswered_for, leader_settings, replica, consensus, gossip.changes(), leading, group);
         Ok(Self { server, identity, router, group: group.clone() })
     }
 }

@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
+use corediscover_agent_config::Settings;
 use corediscover_agent_core::acl::{Acl, MachineTokenTask, PolicyFile, Setup};
 use corediscover_host::platform::HostPlatform;
 use corediscover_host::tasks::Spawner;
 
-use crate::config::{Settings, remember_acls};
 use crate::formation::cluster_node::RunningNode;
 use crate::tasks::leader::{AclDuty, AclPolicyTask, SecurityTask};
 use crate::tasks::leadership::agent_leads;
@@ -27,8 +27,7 @@ pub(crate) fn start(
     if let Some(task) = MachineTokenTask::open(&acl, node_id, settings.data_dir.as_deref())? {
         spawner.start("machine tokens", task.run(stop()));
     }
-    let own = settings.clone();
-    spawner.start("acl", acl.clone().keep_up(move || remember_acls(&own), stop()));
+    spawner.start("acl", acl.clone().keep_up(stop()));
     spawner
         .start("acl policy", acl.clone().follow_cluster_policy(policy_file, node.gossip.changes(), stop()));
 

@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use corediscover_agent_config::{Definition, HttpAddress, Settings};
 use corediscover_agent_core::acl;
 use corediscover_agent_core::handle::{Consensus, Identity, ReloadRequest, Replica};
 use corediscover_agent_core::join_address::{rpc_address, without_credentials};
 use corediscover_agent_core::protection::Inspector;
 use corediscover_base::dns::Name;
-use corediscover_catalog::api::debug_config::IGNORED_PROTECTION;
 use corediscover_catalog::sync::{ServiceRegistration, agent_node};
 use corediscover_dns::model::{Policy, SoaPolicy};
 use corediscover_dns::{DnsSettings, Strategy};
@@ -19,7 +19,6 @@ use corediscover_local::local;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-use crate::config::{Definition, HttpAddress, Settings};
 use crate::sockets::Sockets;
 
 /// Port of recursors that are configured without one.
@@ -183,7 +182,6 @@ fn debug_config(settings: &Settings, sockets: &Sockets) -> BTreeMap<String, Valu
         ("GRPCTLSPort", port(None)),
         ("HTTPPort", port(settings.ports.http)),
         ("HTTPSPort", port(settings.ports.https)),
-        (IGNORED_PROTECTION, json!(settings.ignored_protection)),
         ("NodeName", json!(settings.node_name)),
         ("RetryJoinLAN", settings.retry_join.iter().map(|text| without_credentials(text)).collect()),
         ("SerfAdvertiseAddrLAN", json!(format!("tcp://{gossip}"))),
@@ -201,17 +199,15 @@ fn debug_config(settings: &Settings, sockets: &Sockets) -> BTreeMap<String, Valu
     .collect()
 }
 
-/// The agent's ACL setup. `waits` is the result of [`Settings::waits_for_acls`].
+/// The agent's ACL setup.
 pub(crate) fn acl_setup(
     settings: &Settings,
-    waits: bool,
     replica: &Arc<Replica>,
     consensus: &Arc<dyn Consensus>,
 ) -> acl::Setup {
     acl::Setup {
         settings: settings.acl.settings.clone(),
         keeps_tokens: settings.acl.persists_tokens,
-        waits,
         data_dir: settings.data_dir.clone(),
         node: settings.node_name.clone(),
         datacenter: settings.datacenter.to_string(),
@@ -277,8 +273,9 @@ pub(crate) fn notify(state: sd_notify::NotifyState<'_>) {
 
 #[cfg(test)]
 mod tests {
+    use corediscover_agent_config::{Dialect, Fragment, Settings, parse_file};
+
     use super::{Sockets, debug_config, local_settings};
-    use crate::config::{Dialect, Fragment, Settings, parse_file};
 
     fn settings(text: &str) -> Settings {
         let fragment = parse_file("a.json", Dialect::Json, text).unwrap();

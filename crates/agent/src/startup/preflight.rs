@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 
+use corediscover_agent_config::{HttpAddress, Settings};
 use corediscover_agent_core::handle::ClusterKeys;
 use corediscover_host::data_dir::refuse_consul_server;
 use corediscover_host::disk::HostDisk;
@@ -16,44 +17,40 @@ use corediscover_raft::rpc::Encryption;
 use rustls::pki_types::ServerName;
 
 use super::{assembly, consul_data};
-use crate::config::{HttpAddress, Settings};
 use crate::federation::WanFederation;
 use crate::keys::https::Https;
 use crate::keys::key_store::{KEY_RING_FILE, KeyStore};
 use crate::keys::{auto_encrypt, check_certificates, rpc_certificates};
 use crate::watches;
 
-impl Settings {
-    /// Checks whether an agent would start with these settings and the files that they name. Returns warnings.
-    ///
-    /// # Errors
-    /// If the agent would not start.
-    pub fn preflight(&self) -> anyhow::Result<Vec<String>> {
-        let mut warnings = Vec::new();
-        // This is only a warning, because operators validate Consul's own files before a migration.
-        if let Some(Err(error)) = self.data_dir.as_deref().map(refuse_consul_server) {
-            warnings.push(format!(
-                "data_dir: an agent would not start on this machine: {}",
-                hint::answer(&error)
-            ));
-        }
-        check_ports(self)?;
-        match check_credentials(self, &mut warnings) {
-            // The agent may run as another user.
-            Err(error) if is_permission_denied(&error) => warnings.push(format!(
-                "the certificates were not checked: {}; run the command as the agent's user, who must be able to read them",
-                hint::causes(&error)
-            )),
-            result => result?,
-        }
-        check_definitions(self, &mut warnings)?;
-        if self.ports.dns.is_some() {
-            assembly::dns_settings(self)?;
-        }
-        corediscover_http::ResponseHeaders::new(&self.http_rules.response_headers)?;
-        watches::prepare(&self.watches)?;
-        Ok(warnings)
+/// Checks whether an agent would start with these settings and the files that they name. Returns warnings.
+///
+/// # Errors
+/// If the agent would not start.
+pub fn preflight(settings: &Settings) -> anyhow::Result<Vec<String>> {
+    let mut warnings = Vec::new();
+    // This is only a warning, because operators validate Consul's own files before a migration.
+    if let Some(Err(error)) = settings.data_dir.as_deref().map(refuse_consul_server) {
+        warnings
+            .push(format!("data_dir: an agent would not start on this machine: {}", hint::answer(&error)));
     }
+    settings.refuse_ignored_protection()?;
+    check_ports(settings)?;
+    match check_credentials(settings, &mut warnings) {
+        // The agent may run as another user.
+        Err(error) if is_permission_denied(&error) => warnings.push(format!(
+            "the certificates were not checked: {}; run the command as the agent's user, who must be able to read them",
+            hint::causes(&error)
+        )),
+        result => result?,
+    }
+    check_definitions(settings, &mut warnings)?;
+    if settings.ports.dns.is_some() {
+        assembly::dns_settings(settings)?;
+    }
+    corediscover_http::ResponseHeaders::new(&settings.http_rules.response_headers)?;
+    watches::prepare(&settings.watches)?;
+    Ok(warnings)
 }
 
 fn is_permission_denied(error: &anyhow::Error) -> bool {

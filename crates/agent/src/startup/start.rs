@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use arc_swap::ArcSwap;
+use corediscover_agent_config::{Connect, Settings, Source, remember_protection};
 use corediscover_agent_core::acl::PolicyFile;
 use corediscover_agent_core::federation::Federation;
 use corediscover_agent_core::handle::{AgentHandle, History, Leaving, MEETS_IN_ETCD};
@@ -21,7 +22,6 @@ use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
 use super::{acl_tasks, assembly, consul_data, reload};
-use crate::config::{Connect, Settings, Source, remember_protection};
 use crate::federation::{self, WanFederation};
 use crate::formation::cluster_node::{self, ClusterNode};
 use crate::formation::gossip_members::GossipMembers;
@@ -64,9 +64,9 @@ async fn build(mut settings: Settings, how: Birth, source: Arc<Source>) -> anyho
     }
     let tasks = Tasks::default();
     let spawner = tasks.spawner();
-    let waits_for_acls = settings.waits_for_acls();
     let lock = data_dir::lock(&settings)?;
-    remember_protection(&settings, waits_for_acls);
+    settings.refuse_ignored_protection()?;
+    remember_protection(&settings);
     let consul_id = consul_data::take_over(&settings)?;
     settings.node_id = settings.node_id.or(consul_id);
     let policy_file = PolicyFile::open(settings.data_dir.as_deref())?;
@@ -79,7 +79,7 @@ async fn build(mut settings: Settings, how: Birth, source: Arc<Source>) -> anyho
     let encryption = node.encryption();
     let ClusterNode { settings, node_id, replica, has_formed_cluster, .. } = node;
     let consensus = running.roles.consensus();
-    let acl_setup = assembly::acl_setup(&settings, waits_for_acls, &replica, &consensus);
+    let acl_setup = assembly::acl_setup(&settings, &replica, &consensus);
     let acl = acl_tasks::start(acl_setup, policy_file, &settings, &running, &node_id, &spawner)?;
     let local = LocalState::open(assembly::local_settings(&settings, &node_id)?)?;
     let leaving = Leaving::default();
@@ -164,7 +164,7 @@ fn start_upkeep(
     leading: &watch::Receiver<bool>,
     spawner: &Spawner,
 ) {
-    let AgentHandle { replica, consensus, members, .. } = agent.clone();
+    let AgentHandle { replica, consensus, .. } = agent.clone();
     let Connect { enabled, is_default, leaf_ttl, cluster_id, .. } = settings.connect.clone();
     let ca = CaTask {
         settings: CaSettings { enabled, is_default, leaf_ttl, cluster_id },
@@ -183,14 +183,8 @@ fn start_upkeep(
         spawner.start_cancellable("node name", task.run());
     }
     let directory = settings.data_dir.as_ref().map(|path| path.join(corediscover_backup::directory::NAME));
-    let backups = BackupTask {
-        node: settings.node_name.clone(),
-        directory,
-        has_formed_cluster,
-        replica,
-        consensus,
-        members,
-    };
+    let backups =
+        BackupTask { node: settings.node_name.clone(), directory, has_formed_cluster, replica, consensus };
     spawner.start_cancellable("scheduled snapshots", backups.run(leading.clone()));
     let alerts =
         AlertTask { agent: agent.clone(), data_dir: settings.data_dir.clone(), leading: leading.clone() };

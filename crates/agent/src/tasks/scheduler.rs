@@ -88,7 +88,7 @@ impl Scheduler {
         node: &str,
         mut heartbeat: Heartbeat,
     ) -> Result<Option<Plan>, OrderError> {
-        // An agent of an earlier release forwards a report of any size.
+        // The report enters the log, so the leader does not rely on the check of the forwarding agent.
         bound_report(&mut heartbeat.report).map_err(|error| OrderError::Refused(error.to_string()))?;
         let (term, now) = (self.server.status().await.term, self.began.elapsed());
         let (catalog, report) = (self.replica.snapshot(), Arc::new(heartbeat.report.clone()));

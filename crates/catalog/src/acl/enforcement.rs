@@ -115,8 +115,8 @@ impl fmt::Display for Enforcement {
 pub struct Announcement {
     /// The configured settings.
     pub enforcement: Enforcement,
-    /// Whether the settings are deferred until the cluster has tokens, because the agent's data directory was
-    /// created by release 0.1.
+    /// Whether the settings are deferred until the cluster has tokens, which an agent of release 0.5
+    /// announces if release 0.1 created its data directory.
     pub waits: bool,
 }
 

@@ -114,17 +114,6 @@ impl Change {
         }
     }
 
-    /// Whether the change installs a template on a machine, as a socket with `Accept=yes` requires.
-    pub fn loads_template(&self) -> bool {
-        match self {
-            Self::Put(submission) => {
-                submission.desired == Phase::Loaded && is_template(&submission.unit.name)
-            }
-            Self::SetState { name, desired } => *desired == Phase::Loaded && is_template(name),
-            _ => false,
-        }
-    }
-
     /// Validates the change, and parses the unit in it.
     ///
     /// # Errors

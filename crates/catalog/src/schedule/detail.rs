@@ -2,7 +2,7 @@
 //!
 //! A log can contain secrets, so agents remove that part for callers who may not read the unit files.
 
-use super::messages::{Health, Report, UnitState};
+use super::messages::{Health, UnitState};
 use super::overview::Overview;
 use super::rows::Phase;
 
@@ -147,18 +147,6 @@ impl UnitState {
 
     pub fn is_unhealthy(&self) -> bool {
         self.detail.starts_with(UNHEALTHY)
-    }
-}
-
-impl Report {
-    pub fn has_logs(&self) -> bool {
-        self.units.values().any(|state| state.detail.contains(LOG_PREFIX))
-    }
-
-    pub fn remove_logs(&mut self) {
-        for state in self.units.values_mut() {
-            remove_log(&mut state.detail);
-        }
     }
 }
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use corediscover_base::key_ring::{PlainText, RingState};
-use corediscover_base::protocol;
 use corediscover_catalog::acl::{
     Announcement, Enforcement, SecurityMode, Settings, TAG_ACL_CACHE, TAG_ACL_POLICY, TAG_SECURE,
 };
@@ -41,14 +40,6 @@ pub fn judge(mode: SecurityMode, policy: Enforcement, members: &[Member]) -> Che
             SECURE,
         ));
     }
-    let is_old = |member: &Member| protocol::of_tags(&member.tags.clone().into()) < SecurityMode::PROTOCOL;
-    if let Some(names) = names(&is_old).filter(|_| mode != SecurityMode::Off) {
-        findings.push(Finding::error(
-            format!("these members ignore the security mode `{mode}`: {names}"),
-            "their release has no security mode, so they may accept any request without a token",
-            restart("installing this release"),
-        ));
-    }
     if let Some(names) =
         names(&|member| member.tags.contains_key(TAG_SECURE)).filter(|_| mode != SecurityMode::On)
     {
@@ -71,8 +62,7 @@ pub fn judge(mode: SecurityMode, policy: Enforcement, members: &[Member]) -> Che
         ));
     }
     if common.is_on() {
-        // Older releases do not announce these settings.
-        let groups = group(members.iter().filter(|member| !is_old(member)), |member| {
+        let groups = group(members, |member| {
             member.tags.get(TAG_ACL_CACHE).cloned().unwrap_or_else(|| Settings::default().cache_summary())
         });
         if groups.len() > 1 {
@@ -124,20 +114,4 @@ fn different_keys(members: &[Member]) -> Option<Finding> {
         let symptom = format!("the members' cluster keys differ: {}", list(&groups));
         Finding::warning(symptom, "adding or changing the key has not been completed", fix)
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Enforcement, Member, SecurityMode, judge};
-
-    #[test]
-    fn old_member_is_reported_only_in_a_secured_cluster() {
-        let old = [Member { name: "m1".to_owned(), is_server: false, tags: [].into() }];
-        let check = |mode| judge(mode, Enforcement::default(), &old);
-        assert!(check(SecurityMode::Off).is_fine());
-        assert_eq!(
-            check(SecurityMode::On).findings[0].symptom,
-            "these members ignore the security mode `on`: m1"
-        );
-    }
 }

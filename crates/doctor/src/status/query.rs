@@ -4,11 +4,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use corediscover_base::protection::{self, Protection};
-use corediscover_base::protocol;
-use corediscover_catalog::acl::{Announcement, Level, SECURITY_PATH, SecurityStatus, TAG_ACL_POLICY};
-use corediscover_catalog::api::debug_config::{
-    CLUSTER_ACL_POLICY, IGNORED_PROTECTION, OLD_SERVERS_HAVE_TOKENS, WAITS_FOR_ACLS,
-};
+use corediscover_base::protocol::{self, Outdated};
+use corediscover_catalog::acl::{Announcement, SECURITY_PATH, TAG_ACL_POLICY};
+use corediscover_catalog::api::debug_config::{CLUSTER_ACL_POLICY, IGNORED_PROTECTION, WAITS_FOR_ACLS};
 use corediscover_catalog::federation;
 use corediscover_catalog::schedule::detail::expanded;
 use corediscover_catalog::schedule::overview::Overview;
@@ -21,7 +19,7 @@ use corediscover_gossip::OtherCluster;
 use serde::Deserialize as _;
 use serde_json::Value;
 
-use super::{ALIVE, Status, assess, datacenters, instances, servers};
+use super::{ALIVE, LEFT, Status, assess, datacenters, instances, servers};
 use crate::gaps::reason_of;
 use crate::model::acl_policy;
 use crate::model::cluster::Disagreement;
@@ -60,17 +58,9 @@ pub(crate) async fn read_with(client: &Client, own: &Value) -> Result<Status, Cl
     let leader = client.status_leader().await?.unwrap_or_default();
     let voters = voters(client, &mut gaps).await?;
     let (members, hides_members) = client.agent_members().await?;
-    let names = client.catalog_services(&[("stale", "")]).await?;
-    let mut services = BTreeMap::new();
-    let known = passing_instances(client).await?;
-    for name in names.into_keys() {
-        let passing = match &known {
-            Some(known) => known.get(&name).copied().unwrap_or(0),
-            None => client.health_service(&name, &[("stale", ""), ("passing", "")]).await?.len(),
-        };
-        services.insert(name, passing);
-    }
+    let services = services(client).await?;
     let mut status = assess(leader, voters, &members, services);
+    status.disagreements.extend(outdated(&members).map(Disagreement::Outdated));
     // For a request without a token, the agent does not report that ACLs filtered the list. An empty list
     // implies filtering, because the agent is itself a member.
     if hides_members || members.is_empty() {
@@ -151,7 +141,7 @@ pub(crate) async fn read_with(client: &Client, own: &Value) -> Result<Status, Cl
             .warnings
             .extend(status.federation.iter().flat_map(|report| &report.problems).map(datacenters::describe));
     }
-    status.enforced = security(client, own).await?;
+    status.enforced = client.get_json(SECURITY_PATH, &[]).await?;
     status.security = status.enforced.mode;
     status.needs_token = members.is_empty() && !hides_members;
     if client.may_be_filtered() || members.is_empty() {
@@ -160,6 +150,29 @@ pub(crate) async fn read_with(client: &Client, own: &Value) -> Result<Status, Cl
     status.not_checked = gaps.iter().map(|gap| gap.detail.clone()).collect();
     status.gaps = gaps;
     Ok(status)
+}
+
+/// The number of passing instances of each service.
+async fn services(client: &Client) -> Result<BTreeMap<String, usize>, ClientError> {
+    let names = client.catalog_services(&[("stale", "")]).await?;
+    let mut services = BTreeMap::new();
+    let known = passing_instances(client).await?;
+    for name in names.into_keys() {
+        let passing = match &known {
+            Some(known) => known.get(&name).copied().unwrap_or(0),
+            None => client.health_service(&name, &[("stale", ""), ("passing", "")]).await?.len(),
+        };
+        services.insert(name, passing);
+    }
+    Ok(services)
+}
+
+/// The members whose release is too old. Failed members are included, because a refused join leaves them failed.
+fn outdated(members: &[Member]) -> impl Iterator<Item = Outdated> {
+    members
+        .iter()
+        .filter(|member| member.status != LEFT && !protocol::is_supported(&member.tags.clone().into()))
+        .map(|member| Outdated { name: member.name.clone() })
 }
 
 /// The names of the agents that started as servers with an unusable certificate, and are not part of Raft.
@@ -206,10 +219,6 @@ async fn add_upkeep(client: &Client, status: &mut Status, gaps: &mut Vec<Gap>) -
         client.get_json::<acme::Report>(acme::PATH, &[("stale", "")]),
         client.get_json::<backups::Report>(backups::PATH, &[("stale", "")]),
     );
-    // Older agents have neither feature.
-    if matches!(reports, Err(ClientError::Status { code: 404, .. })) {
-        return Ok(());
-    }
     if let Some((acme, snapshots)) = optional(reports, "ACME certificates and scheduled snapshots", gaps)? {
         let alarms = acme.alarms.iter().chain(&snapshots.alarms);
         status.warnings.extend(alarms.map(|alarm| format!("{}: {}", alarm.message, alarm.cause)));
@@ -228,12 +237,8 @@ async fn add_volume_backups(
     if status.scheduler.is_none() {
         return Ok(());
     }
-    let report = match client.get_json::<volume_backups::Report>(volume_backups::PATH, &[("stale", "")]).await
-    {
-        // Older agents have no such backups.
-        Err(ClientError::Status { code: 404, .. }) => None,
-        found => optional(found, "the backups of volumes", gaps)?,
-    };
+    let report = client.get_json::<volume_backups::Report>(volume_backups::PATH, &[("stale", "")]).await;
+    let report = optional(report, "the backups of volumes", gaps)?;
     let alarms = report.iter().flat_map(|report| &report.alarms);
     status.warnings.extend(alarms.map(|alarm| format!("{}: {}", alarm.message, alarm.cause)));
     status.volume_backups = report.filter(|report| !report.sets.is_empty());
@@ -241,17 +246,17 @@ async fn add_volume_backups(
 }
 
 async fn add_alerts(client: &Client, status: &mut Status, gaps: &mut Vec<Gap>) -> Result<(), ClientError> {
-    match client.get_json::<alerts::Report>(alerts::PATH, &[("stale", "")]).await {
-        // Older agents have no alerts.
-        Err(ClientError::Status { code: 404, .. }) => {}
-        found => status.alerts = optional(found, "the alerts", gaps)?,
-    }
+    status.alerts = optional(
+        client.get_json::<alerts::Report>(alerts::PATH, &[("stale", "")]).await,
+        "the alerts",
+        gaps,
+    )?;
     status.warnings.extend(status.alerts.iter().flat_map(super::alerts::warnings));
     Ok(())
 }
 
-/// Counts the passing instances of all services with one request. Returns `None` if the agent is too old for
-/// that.
+/// Counts the passing instances of all services with one request. Returns `None` if the agent refuses that
+/// request.
 async fn passing_instances(client: &Client) -> Result<Option<BTreeMap<String, usize>>, ClientError> {
     let rows: Vec<Value> = match client.get_json("/v1/internal/ui/services", &[("stale", "")]).await {
         Err(ClientError::Status { .. }) => return Ok(None),
@@ -294,24 +299,6 @@ async fn voters(client: &Client, gaps: &mut Vec<Gap>) -> Result<Vec<String>, Cli
     Ok(voters.filter_map(|server| server["Address"].as_str().map(str::to_owned)).collect())
 }
 
-/// Returns the security mode and the default policy that the agent enforces.
-async fn security(client: &Client, own: &Value) -> Result<SecurityStatus, ClientError> {
-    let reply = client.get(SECURITY_PATH, &[]).await?;
-    if reply.status != 404 {
-        return reply.accepted()?.json(SECURITY_PATH);
-    }
-    // Older releases have ACLs, but no security mode.
-    let default_policy =
-        if own["DebugConfig"]["ACLsEnabled"] != true || own["DebugConfig"][WAITS_FOR_ACLS] == true {
-            Level::Off
-        } else if client.get("/v1/agent/self", &[]).await?.denies_by_default() {
-            Level::Deny
-        } else {
-            Level::Allow
-        };
-    Ok(SecurityStatus { default_policy, ..SecurityStatus::default() })
-}
-
 /// Returns the security settings that the agent's configuration contains but that have no effect.
 fn ignored_protection(own: &Value) -> Option<String> {
     let keys = own["DebugConfig"][IGNORED_PROTECTION].as_array().into_iter().flatten();
@@ -324,23 +311,16 @@ fn ignored_protection(own: &Value) -> Option<String> {
 fn acl_problems(members: &[Member], own: &Value) -> Vec<acl_policy::Problem> {
     let config = &own["DebugConfig"];
     let policy = Announcement::in_effect(config[CLUSTER_ACL_POLICY].as_str(), true).unwrap_or_default();
-    let uses_acls = config["ACLsEnabled"] == true && config[WAITS_FOR_ACLS] != true
-        || config[OLD_SERVERS_HAVE_TOKENS] == true;
+    let uses_acls = config["ACLsEnabled"] == true && config[WAITS_FOR_ACLS] != true;
     let alive = members.iter().filter(|member| member.status == ALIVE);
     let members: Vec<_> = alive
         .map(|member| acl_policy::Member {
             name: &member.name,
             is_server: member.is_server(),
-            protocol: protocol::of_tags(&member.tags.clone().into()),
             tag: member.tags.get(TAG_ACL_POLICY).map(String::as_str),
         })
         .collect();
-    let mut problems = acl_policy::problems(&members, policy, uses_acls);
-    // An older agent has no record of the cluster's policy, so its response proves nothing about newer members.
-    if members.iter().any(|member| own["Config"]["NodeName"] == member.name && member.is_old()) {
-        problems.retain(|problem| matches!(problem, acl_policy::Problem::OldMembers(_)));
-    }
-    problems
+    acl_policy::problems(&members, policy, uses_acls)
 }
 
 /// Returns the disk-full warnings from the catalog, by node name. The queried agent's own warning is added

@@ -46,7 +46,7 @@ impl Api {
         token: impl FnOnce() -> Secret,
     ) -> Result<Caller, HttpError> {
         let acl = &self.agent.acl;
-        if !acl.is_enabled() {
+        if !acl.is_in_force() {
             if route.acls != Acls::Optional {
                 return Err(HttpError::AclDisabled);
             }

@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use corediscover_agent_core::handle::{Blocking, Order, OrderReply, ProposeError, ReadMode};
-use corediscover_base::protocol;
 use corediscover_catalog::acl::{Access, Resource};
 use corediscover_catalog::limits::{bound_report, prepare_changes};
 use corediscover_catalog::schedule::change::{Change, check_room};
@@ -14,7 +13,6 @@ use corediscover_catalog::schedule::overview::{NAMES_MAX, ScheduleQuery, Schedul
 use corediscover_catalog::schedule::requirements::HOSTNAME_KEY;
 use corediscover_catalog::schedule::{Schedule, ScheduleCommand};
 use corediscover_catalog::state::{CatalogError, Command, ServerQuery, ServerRows, Table as _, TableCommand};
-use corediscover_gossip::MemberStatus;
 use corediscover_host::runtime::compute;
 use hyper::StatusCode;
 
@@ -25,8 +23,6 @@ use crate::message::error::HttpError;
 use crate::message::request::Request;
 use crate::message::response::{ApiResponse, ReadMeta};
 
-/// From this protocol version on, agents withhold the logs of units, and executors can install templates.
-const LOGS_AND_TEMPLATES: u32 = 10;
 /// Every change of the table wakes all executors. This delay limits the leader's load to 100 of them a second.
 const INDEX_DELAY_PER_MEMBER: Duration = Duration::from_millis(10);
 
@@ -91,14 +87,6 @@ pub(crate) async fn change(api: &Api, request: &Request) -> Result<ApiResponse, 
     request.write_options(&api.agent.identity)?;
     let mut changes = decode_changes(&request.body)?;
     compute(true, || prepare_changes(&mut changes)).await.map_err(HttpError::Invalid)?;
-    if changes.iter().any(Change::loads_template)
-        && let Some(node) = outdated_member(api)
-    {
-        return Err(HttpError::Invalid(format!(
-            "A template cannot be loaded while {node} runs an earlier release: upgrade all machines first"
-        )));
-    }
-    // The leader checks this again, unless it runs an earlier release.
     if let (ScheduleRows::Count(count), _) = read(api, ScheduleQuery::Count, ReadMode::Default, None).await? {
         check_room(count, &changes).map_err(HttpError::Invalid)?;
     }
@@ -119,10 +107,6 @@ pub(crate) async fn heartbeat(api: &Api, request: &Request) -> Result<ApiRespons
         identity.node_meta.clone().into_iter().chain(std::mem::take(&mut report.metadata)).collect();
     report.metadata.entry(HOSTNAME_KEY.to_owned()).or_insert_with(|| identity.node_name.clone());
     bound_report(report)?;
-    // An agent of an earlier release would show the logs to every caller with `operator:read`.
-    if report.has_logs() && outdated_member(api).is_some() {
-        report.remove_logs();
-    }
     if !supports(api, Schedule::PROTOCOL) {
         // An empty change raises the protocol version, or names the servers that prevent it.
         propose(api, ScheduleCommand::Change(Vec::new())).await?;
@@ -151,15 +135,6 @@ fn decode_changes(body: &[u8]) -> Result<Vec<Change>, HttpError> {
         }
         decode_failed(error)
     })
-}
-
-/// The name of a member whose protocol version is below [`LOGS_AND_TEMPLATES`].
-fn outdated_member(api: &Api) -> Option<String> {
-    let members = api.agent.members.members();
-    let outdated = members.iter().find(|member| {
-        member.status != MemberStatus::Left && protocol::of_tags(&member.tags) < LOGS_AND_TEMPLATES
-    });
-    outdated.map(|member| member.name.clone())
 }
 
 async fn propose(api: &Api, command: ScheduleCommand) -> Result<ApiResponse, HttpError> {

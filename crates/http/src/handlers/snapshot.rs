@@ -25,7 +25,7 @@ pub(crate) async fn save(api: &Api, request: &Request) -> Result<ApiResponse, Ht
         if consensus.freshness().known_leader {
             HttpError::Internal(
                 "cannot fetch the snapshot from a server. A client agent cannot relay a snapshot larger \
-                 than 1 GiB, or 60 MB from a server of an earlier release: point --http-addr at a server"
+                 than 1 GiB: point --http-addr at a server"
                     .to_owned(),
             )
         } else {

@@ -7,7 +7,7 @@ pub(crate) enum Acls {
     Optional,
     /// The route fails while ACLs are disabled.
     Required,
-    /// Like `Required`, but a request also starts enforcement that was deferred until the cluster has tokens.
+    /// Like `Required`, but a request also writes the built-in policies and tokens if they are missing.
     /// A secured cluster refuses the request.
     Bootstrap,
 }

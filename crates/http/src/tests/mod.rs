@@ -88,7 +88,6 @@ impl TestApi {
         let acl = Acl::new(Setup {
             settings: acls,
             keeps_tokens: false,
-            waits: false,
             data_dir: None,
             node: "n1".into(),
             datacenter: "dc1".into(),

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_host::runtime::{Boxed, boxed};
-use corediscover_host::tasks::Spawner;
 use nix::errno::Errno;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -30,16 +29,6 @@ const CLOSE_PAUSE: Duration = Duration::from_millis(1);
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_mins(1);
 /// The response sent on a connection over the limit before it is closed.
 const TOO_MANY: &[u8] = b"HTTP/1.1 429 Too Many Requests\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
-
-/// Starts serving requests with the default settings.
-pub fn start(listeners: Listeners, agent: AgentHandle, spawner: &Spawner) {
-    start_with(listeners, agent, Settings::default(), spawner);
-}
-
-/// Like [`start`], with the given settings.
-pub fn start_with(listeners: Listeners, agent: AgentHandle, settings: Settings, spawner: &Spawner) {
-    spawner.start("http", run(listeners, agent, settings, spawner.stop_token()));
-}
 
 /// Serves requests until `stop` is cancelled.
 ///

@@ -130,12 +130,6 @@ pub fn check_archive(bytes: &[u8]) -> Result<(), SnapshotFileError> {
     verify(bytes).map(drop)
 }
 
-/// Like [`read`], but returns `None` without decoding the catalog if corediscover wrote the file.
-pub fn read_if_from_consul(bytes: &[u8]) -> Result<Option<SnapshotFile>, SnapshotFileError> {
-    let (meta, _) = verify(bytes)?;
-    archive::is_from_consul(bytes)?.then(|| convert(meta, bytes)).transpose()
-}
-
 fn convert(meta: Meta, bytes: &[u8]) -> Result<SnapshotFile, SnapshotFileError> {
     let state = archive::state_reader(bytes)?;
     check_memory(state.limit())?;

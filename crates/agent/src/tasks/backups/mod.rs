@@ -8,10 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use corediscover_agent_core::handle::{Consensus, Members, ReadMode, Replica, Topic, Watch};
-use corediscover_base::protocol;
+use corediscover_agent_core::handle::{Consensus, ReadMode, Replica, Topic, Watch};
 use corediscover_catalog::backups::{BackupCommand, Backups, Settings};
-use corediscover_catalog::state::{Command, Table as _, TableCommand, TableName};
+use corediscover_catalog::state::{Command, TableCommand, TableName};
 use corediscover_host::clock;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -32,7 +31,6 @@ pub(crate) struct BackupTask {
     pub(crate) has_formed_cluster: Arc<AtomicBool>,
     pub(crate) replica: Arc<Replica>,
     pub(crate) consensus: Arc<dyn Consensus>,
-    pub(crate) members: Arc<dyn Members>,
 }
 
 impl BackupTask {
@@ -59,9 +57,6 @@ impl BackupTask {
             || !self.has_formed_cluster.load(Ordering::Relaxed)
             || self.table().since != 0
         {
-            return Ok(());
-        }
-        if self.members.members().iter().any(|member| protocol::of_tags(&member.tags) < Backups::PROTOCOL) {
             return Ok(());
         }
         let settings = Box::new(Settings { enabled: true, ..Settings::default() });

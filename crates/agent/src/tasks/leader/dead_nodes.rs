@@ -39,19 +39,8 @@ impl Connectivity {
 }
 
 /// Starts a task that keeps `dead` in sync with the members that gossip has marked as failed. Runs on every
-/// agent; `own_name` is never included.
-pub fn follow_dead_nodes(
-    own_name: String,
-    replica: Arc<Replica>,
-    members: MembersReceiver,
-    dead: Arc<ArcSwap<BTreeSet<Arc<str>>>>,
-    spawner: &Spawner,
-) {
-    follow_dead_nodes_with(|| Connectivity::Gossip, own_name, replica, members, dead, spawner);
-}
-
-/// Like [`follow_dead_nodes`], but `dead` is empty during [`Connectivity::RpcOnly`].
-pub(crate) fn follow_dead_nodes_with(
+/// agent; `own_name` is never included. `dead` is empty during [`Connectivity::RpcOnly`].
+pub(crate) fn follow_dead_nodes(
     connectivity: impl Fn() -> Connectivity + Send + 'static,
     own_name: String,
     replica: Arc<Replica>,

@@ -1,7 +1,7 @@
 //! The leader's background tasks: reconciles gossip members into the catalog, reaps old tombstones, and sets
 //! a new cluster's autopilot configuration.
 //!
-//! `model::sync` decides what to write. [`follow_dead_nodes`] runs on every agent, with or without a quorum.
+//! `model::sync` decides what to write. `follow_dead_nodes` runs on every agent, with or without a quorum.
 
 mod acl;
 mod acl_policy;
@@ -34,8 +34,7 @@ pub(crate) use self::acl_policy::AclPolicyTask;
 pub(crate) use self::acme::AcmeTask;
 pub(crate) use self::applications::ApplicationsTask;
 pub(crate) use self::cluster_ca::{CaSettings, CaTask};
-pub use self::dead_nodes::follow_dead_nodes;
-pub(crate) use self::dead_nodes::{Connectivity, follow_dead_nodes_with};
+pub(crate) use self::dead_nodes::{Connectivity, follow_dead_nodes};
 pub(crate) use self::security::SecurityTask;
 use self::tombstones::Tombstones;
 
@@ -80,19 +79,8 @@ pub(crate) async fn while_leading<F: Future<Output = !>>(
 }
 
 /// Starts the leader's tasks. They act only while `leading` is true.
-pub fn start(
-    settings: Settings,
-    replica: Arc<Replica>,
-    consensus: Arc<dyn Consensus>,
-    members: MembersReceiver,
-    leading: watch::Receiver<bool>,
-    spawner: &Spawner,
-) {
-    start_with(|| None, settings, replica, consensus, members, leading, spawner);
-}
-
-/// Like [`start`]. `unanswered_for` returns how long all of this agent's gossip probes have been failing.
-pub(crate) fn start_with(
+/// `unanswered_for` returns how long all of this agent's gossip probes have been failing.
+pub(crate) fn start(
     unanswered_for: impl Fn() -> Option<Duration> + Send + Sync + 'static,
     settings: Settings,
     replica: Arc<Replica>,

@@ -22,7 +22,7 @@ use corediscover_host::tasks::Tasks;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::{Settings, follow_dead_nodes, start_with};
+use super::{Connectivity, Settings, follow_dead_nodes};
 
 #[derive(Default)]
 struct OneMachine {
@@ -129,7 +129,7 @@ fn server_with(autopilot: Autopilot) -> Server {
     let replica = machine.replica.clone();
     let prober = machine.clone();
     let unanswered_for = move || *prober.unanswered_for.lock();
-    start_with(unanswered_for, settings, replica, machine.clone(), receiver, is_leading, &tasks.spawner());
+    super::start(unanswered_for, settings, replica, machine.clone(), receiver, is_leading, &tasks.spawner());
     Server { machine, members: sender, leading, tasks }
 }
 
@@ -217,7 +217,14 @@ async fn every_agent_tracks_dead_members_and_bumps_the_replica_version() {
     let (sender, receiver) = watch::channel(members(&[("me", MemberStatus::Alive)]));
     let dead: Arc<ArcSwap<BTreeSet<Arc<str>>>> = Arc::default();
     let tasks = Tasks::default();
-    follow_dead_nodes("me".to_owned(), replica.clone(), receiver, dead.clone(), &tasks.spawner());
+    follow_dead_nodes(
+        || Connectivity::Gossip,
+        "me".to_owned(),
+        replica.clone(),
+        receiver,
+        dead.clone(),
+        &tasks.spawner(),
+    );
     let version = replica.version();
     sender.send_replace(members(&[("me", MemberStatus::Alive), ("Web", MemberStatus::Failed)]));
     until("the failed member is listed", || dead.load().contains("web")).await;

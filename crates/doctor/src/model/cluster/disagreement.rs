@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use corediscover_base::count::counted;
+use corediscover_base::protocol::Outdated;
 use corediscover_gossip::{OtherCluster, other_cluster};
 
 use crate::model::acl_policy;
@@ -38,7 +39,7 @@ pub enum Disagreement {
         /// Its node name.
         name: String,
     },
-    /// The gossip pool contains members of this many different clusters. Only release 0.1 agents allow that.
+    /// The gossip pool contains members of this many different clusters.
     Clusters(usize),
     /// The agent is configured to join another cluster.
     OtherCluster(OtherCluster),
@@ -67,6 +68,8 @@ pub enum Disagreement {
     Acls(acl_policy::Problem),
     /// This live member is a Raft learner that does not respond to the leader.
     StuckLearner(String),
+    /// A member's release is too old for the cluster.
+    Outdated(Outdated),
 }
 
 /// The text of the warning in `status`.
@@ -102,6 +105,7 @@ impl fmt::Display for Disagreement {
             Self::StuckLearner(name) => {
                 write!(f, "{name} cannot become a voter, because the leader cannot replicate the log to it")
             }
+            Self::Outdated(member) => member.fmt(f),
             Self::Acls(problem) => problem.fmt(f),
             Self::CutOff(found) => f.write_str(&found.text),
             Self::FewServers { machines, voters } => write!(

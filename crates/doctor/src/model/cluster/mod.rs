@@ -182,13 +182,13 @@ fn finding(disagreement: &Disagreement, view: &AgentView, facts: &Facts) -> Find
             let foreign = alive.filter(|peer| peer.cluster.is_some() && peer.cluster.as_ref() != own);
             let names: Vec<&str> = foreign.map(|peer| peer.name.as_str()).collect();
             let cause = format!(
-                "agents of release 0.1 accept members of other clusters (here {}); later releases reject them",
+                "some members announce another cluster id (here {}), for example because they have not followed a recovery",
                 names.join(", ")
             );
             Finding::error(
                 symptom,
                 cause,
-                "systemctl restart corediscover-agent.service # on each machine, after installing this release",
+                "systemctl restart corediscover-agent.service # on each of those machines",
             )
         }
         Disagreement::OtherCluster(other) => other_cluster::finding(other, place),
@@ -218,6 +218,15 @@ fn finding(disagreement: &Disagreement, view: &AgentView, facts: &Facts) -> Find
             "the machine has no valid server certificate, or a firewall blocks its port 8300. It may reject all tokens \
              meanwhile, so restart its agent to load a new certificate",
             format!("{} doctor # on {name}", place.program),
+        ),
+        Disagreement::Outdated(member) => Finding::error(
+            symptom,
+            "its agent and newer ones refuse each other's connections, so changes to services and checks do not pass \
+             between them",
+            format!(
+                "systemctl restart corediscover-agent.service # on {}, after installing release 0.5",
+                member.name
+            ),
         ),
         Disagreement::Acls(problem) => problem.finding(),
         Disagreement::CutOff(found) => gossip_port::finding(found, &facts.here, &place.program),

@@ -6,20 +6,16 @@ use std::collections::BTreeMap;
 use corediscover_agent_core::codec::decode;
 use corediscover_agent_core::handle::{ConsensusState, ConsensusStatus, Freshness, Members};
 use corediscover_agent_core::telemetry::Metrics;
+use corediscover_base::protection;
 use corediscover_base::secret::Secret;
 use corediscover_base::version::{CONSUL_VERSION, REVISION};
-use corediscover_base::{protection, protocol};
 use corediscover_catalog::acl::{Access, Kind, Resource};
 use corediscover_catalog::api::agent as rows;
-use corediscover_catalog::api::debug_config::{
-    CLUSTER_ACL_POLICY, CLUSTER_SECURITY_MODE, OLD_SERVERS_HAVE_TOKENS, WAITS_FOR_ACLS,
-};
+use corediscover_catalog::api::debug_config::{CLUSTER_ACL_POLICY, CLUSTER_SECURITY_MODE};
 use corediscover_catalog::encoding::json;
-use corediscover_catalog::state::Table as _;
-use corediscover_catalog::state::tables::acl::AclTokens;
 use corediscover_catalog::state::tables::coordinates::vivaldi::Coordinate;
 use corediscover_catalog::sync::servers::TAG_NOMINATION;
-use corediscover_gossip::{Member, MemberList, MemberStatus};
+use corediscover_gossip::{MemberList, MemberStatus};
 use corediscover_host::platform::{HostPlatform, Platform as _};
 use corediscover_host::runtime::spawn_blocking;
 use hyper::StatusCode;
@@ -43,7 +39,7 @@ pub(crate) async fn describe(api: &Api, request: &Request) -> Result<ApiResponse
     if debug_config.contains_key("ServerMode") {
         debug_config.insert("ServerMode".to_owned(), server.into());
     }
-    add_acl_state(api, &members, &mut debug_config).await;
+    add_acl_state(api, &mut debug_config);
     if agent.federation.is_requested() {
         debug_config.insert(corediscover_catalog::federation::IS_FEDERATED.to_owned(), true.into());
     }
@@ -113,7 +109,7 @@ async fn anonymous_permissions(api: &Api) -> Option<Vec<String>> {
 }
 
 /// Adds the ACL state that `status` and `doctor` use to find members that may not enforce ACLs.
-async fn add_acl_state(api: &Api, members: &MemberList, debug_config: &mut BTreeMap<String, Value>) {
+fn add_acl_state(api: &Api, debug_config: &mut BTreeMap<String, Value>) {
     let acl = &api.agent.acl;
     if let Some(policy) = acl.cluster_policy().filter(|policy| policy.is_on()) {
         debug_config.insert("ACLsEnabled".to_owned(), true.into());
@@ -121,14 +117,6 @@ async fn add_acl_state(api: &Api, members: &MemberList, debug_config: &mut BTree
     }
     if let Some(mode) = acl.cluster_mode().filter(|mode| *mode < acl.security_mode()) {
         debug_config.insert(CLUSTER_SECURITY_MODE.to_owned(), mode.as_str().into());
-    }
-    if acl.is_enabled() && !acl.is_in_force() {
-        debug_config.insert(WAITS_FOR_ACLS.to_owned(), true.into());
-    }
-    // Servers running release 0.2 support ACLs but do not announce their ACL policy.
-    let is_silent = |server: &Member| protocol::of_tags(&server.tags) == AclTokens::PROTOCOL;
-    if !acl.is_enabled() && members.servers().any(is_silent) && acl.cluster_has_tokens().await {
-        debug_config.insert(OLD_SERVERS_HAVE_TOKENS.to_owned(), true.into());
     }
 }
 
@@ -164,7 +152,7 @@ fn stats(api: &Api, status: &ConsensusStatus, freshness: Freshness, members: &Me
     let mut consul = BTreeMap::from([("server", server.to_string())]);
     if server {
         let leader = status.state == ConsensusState::Leader;
-        consul.insert("acl", if agent.acl.is_enabled() { "enabled" } else { "disabled" }.to_owned());
+        consul.insert("acl", if agent.acl.is_in_force() { "enabled" } else { "disabled" }.to_owned());
         consul.insert("bootstrap", is_bootstrap(&agent.identity.debug_config).to_string());
         consul.insert("known_datacenters", (1 + agent.federation.table().others.len()).to_string());
         consul.insert("leader", leader.to_string());

@@ -13,15 +13,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_agent_core::handle::{Order, OrderError, OrderReply, ServerSelector};
+use corediscover_base::duration;
 use corediscover_base::version::CONSUL_VERSION;
-use corediscover_base::{duration, protocol};
 use corediscover_catalog::encoding::fields::{DecodeError, Table};
 use corediscover_catalog::encoding::syntax;
 use corediscover_catalog::state::{Autopilot, Catalog, Command, Purpose, Reply, ServersCommand, Swap};
 use corediscover_catalog::sync::servers::{
     Health, Report, SERVERS_MAX, ServerReport, why_no_client_can_serve,
 };
-use corediscover_gossip::MemberStatus;
 use hyper::StatusCode;
 use serde_json::{Map, Value, json};
 
@@ -32,8 +31,6 @@ use crate::message::response::ApiResponse;
 
 /// The Raft protocol version that Consul reports.
 const RAFT_PROTOCOL: &str = "3";
-/// The first protocol version whose servers know [`Order::CancelChange`].
-const CANCEL_SINCE: u32 = 9;
 /// How long a request waits for the removal of a server.
 const REMOVAL_WAIT: Duration = Duration::from_secs(5);
 /// Poll interval while waiting for the removal.
@@ -243,19 +240,8 @@ pub(crate) async fn replace_server(api: &Api, request: &Request) -> Result<ApiRe
 /// Cancels the promotion of a client.
 pub(crate) async fn cancel_change(api: &Api, request: &Request) -> Result<ApiResponse, HttpError> {
     request.write_options(&api.agent.identity)?;
-    let members = api.agent.members.members();
-    let outdated = members.servers().find(|server| {
-        server.status == MemberStatus::Alive && protocol::of_tags(&server.tags) < CANCEL_SINCE
-    });
-    match (api.agent.consensus.order(Order::CancelChange).await, outdated) {
-        (Ok(_), _) => Ok(ApiResponse::boolean(true)),
-        // An outdated server reports only that it cannot decode the request.
-        (Err(error), Some(server)) => Err(HttpError::Internal(format!(
-            "{error}; note that {} runs an earlier version, which cannot cancel a change",
-            server.name
-        ))),
-        (Err(error), None) => Err(error.into()),
-    }
+    api.agent.consensus.order(Order::CancelChange).await?;
+    Ok(ApiResponse::boolean(true))
 }
 
 /// `?cluster=ID` starts a successor of a cluster that has lost its quorum, and returns the successor's ID.

@@ -103,10 +103,11 @@ fn obstacle_to_raising(api: &Api, mode: SecurityMode) -> Option<String> {
             "this agent has no data directory for root's token. Use an agent without --dev".to_owned(),
         );
     }
-    if let Some(names) = names(api, |member| protocol::of_tags(&member.tags) < SecurityMode::PROTOCOL) {
+    // Such a member would never learn the mode, and so would stay open.
+    if let Some(name) = api.agent.members.members().iter().find_map(outdated_name) {
         return Some(format!(
-            "these members run a release that would not enforce it: {names}. Upgrade them, or remove them with \
-             `corediscover force-leave`"
+            "{}, or remove it with `corediscover force-leave`",
+            protocol::Outdated { name }
         ));
     }
     let is_open = |member: &Member| {
@@ -120,6 +121,11 @@ fn obstacle_to_raising(api: &Api, mode: SecurityMode) -> Option<String> {
              key with `corediscover keyring --begin`"
         )
     })
+}
+
+fn outdated_name(member: &Member) -> Option<String> {
+    (member.status != MemberStatus::Left && !protocol::is_supported(&member.tags))
+        .then(|| member.name.clone())
 }
 
 /// The names of the matching members; `None` if there are none. Failed members count, because they may return.
