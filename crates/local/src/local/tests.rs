@@ -825,7 +825,6 @@ fn with_acls() -> (Arc<MockLog>, Acl) {
             ..acl::Settings::default()
         },
         keeps_tokens: false,
-        waits: false,
         data_dir: None,
         node: "m1".to_owned(),
         datacenter: "dc1".to_owned(),
