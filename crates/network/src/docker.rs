@@ -30,7 +30,6 @@ impl Docker {
     pub(crate) async fn connect(socket: &Path) -> anyhow::Result<Self> {
         let connect = async {
             let client = docker_client::new(&format!("unix://{}", socket.display()), TIMEOUT_SECONDS)?;
-            let client = client.negotiate_version().await?;
             let version = client.version().await?;
             Ok::<_, bollard::errors::Error>((client, version))
         };

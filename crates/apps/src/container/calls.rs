@@ -10,6 +10,7 @@ use anyhow::Context as _;
 use bollard::Docker;
 use corediscover_catalog::schedule::attachments::{BYTES_MAX, DIRECTORY};
 use corediscover_host::bounded;
+use corediscover_host::docker_client::inspect_image;
 use corediscover_host::files::read_at_most;
 use corediscover_scheduler::run_files;
 
@@ -116,6 +117,6 @@ async fn is_here(docker: &Docker, resource: &Resource) -> bool {
         },
         Resource::Address(address) => TcpListener::bind(SocketAddr::new(*address, 0)).is_ok(),
         Resource::Network(name) => docker.inspect_network(name, None).await.is_ok(),
-        Resource::Image(reference) => docker.inspect_image(reference).await.is_ok(),
+        Resource::Image(reference) => inspect_image(docker, reference).await.is_ok(),
     }
 }

@@ -264,10 +264,10 @@ pub(super) async fn restore(docker: &Docker, project: &str) -> anyhow::Result<()
         drop(docker.disconnect_network(BLOCKING_NETWORK, request).await);
         let mut result = set_restart_policy(docker, &id, restart_policy).await;
         if was_running && result.is_ok() {
-            result = docker.start_container(&id, None).await;
+            result = docker.start_container(&id, None).await.map(drop);
             if result.is_err() && has_proxy && !has_stopped_proxy {
                 has_stopped_proxy = systemctl(&["stop", waiting_proxy::UNIT]).await.is_ok();
-                result = docker.start_container(&id, None).await;
+                result = docker.start_container(&id, None).await.map(drop);
             }
         }
         if was_running || !has_status(&result, NOT_FOUND) {

@@ -6,6 +6,7 @@ use anyhow::Context as _;
 use bollard::Docker;
 use bollard::models::ImageInspect;
 use bollard::query_parameters::{ListContainersOptions, RemoveImageOptions, TagImageOptions};
+use corediscover_host::docker_client::inspect_image;
 
 use super::{NOT_FOUND, has_status};
 use crate::model::image::{PULLED, is_same_name};
@@ -18,7 +19,7 @@ fn tags(image: &ImageInspect) -> Vec<&str> {
 
 /// An image that was pulled by its digest has no tag, so `docker system prune` would delete it between two crashes.
 pub(super) async fn tag_if_dangling(docker: &Docker, reference: &str) {
-    let Ok(image) = docker.inspect_image(reference).await else { return };
+    let Ok(image) = inspect_image(docker, reference).await else { return };
     if tags(&image).is_empty() {
         let tag = image.id.map(|id| id.trim_start_matches("sha256:").to_owned());
         // The container does not need the tag.
@@ -31,7 +32,7 @@ pub(super) async fn remove_pulled(
     docker: &Docker,
     PulledImage { reference, source }: &PulledImage,
 ) -> anyhow::Result<()> {
-    let found = docker.inspect_image(reference).await;
+    let found = inspect_image(docker, reference).await;
     if has_status(&found, NOT_FOUND) {
         return Ok(());
     }

@@ -63,8 +63,7 @@ fn now() -> i64 {
 
 async fn connect() -> anyhow::Result<Docker> {
     let host = std::env::var("DOCKER_HOST").unwrap_or_else(|_| "unix:///var/run/docker.sock".to_owned());
-    let connection = async { docker_client::new(&host, TIMEOUT.as_secs())?.negotiate_version().await };
-    connection.await.context("cannot connect to Docker")
+    docker_client::connect(&host, TIMEOUT.as_secs()).await.context("cannot connect to Docker")
 }
 
 fn parse(unit: &str) -> anyhow::Result<UnitName<'_>> {

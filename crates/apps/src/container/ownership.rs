@@ -6,6 +6,7 @@ use anyhow::Context as _;
 use bollard::Docker;
 use bollard::models::{ContainerCreateBody, HostConfig};
 use bollard::query_parameters::{DownloadFromContainerOptions, RemoveContainerOptions};
+use corediscover_host::docker_client::inspect_image;
 use futures_util::StreamExt as _;
 
 use crate::model::container::{ContainerFile, Ownership};
@@ -33,7 +34,7 @@ async fn container_user(docker: &Docker, file: &ContainerFile) -> anyhow::Result
     let written = if let Some(user) = &file.create.user {
         user.clone()
     } else {
-        let found = docker.inspect_image(image).await.with_context(|| format!("cannot inspect {image}"))?;
+        let found = inspect_image(docker, image).await.with_context(|| format!("cannot inspect {image}"))?;
         found.config.and_then(|config| config.user).unwrap_or_default()
     };
     let (user, group) = written.split_once(':').unwrap_or((&written, ""));

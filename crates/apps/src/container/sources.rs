@@ -10,6 +10,7 @@ use anyhow::Context as _;
 use bollard::Docker;
 use corediscover_catalog::network::DOCKER_LABEL;
 use corediscover_catalog::schedule::application::UnitName;
+use corediscover_host::docker_client::inspect_image;
 use corediscover_host::hint::fault;
 use corediscover_host::program;
 
@@ -25,7 +26,7 @@ const NETWORK_WAIT: Duration = Duration::from_secs(30);
 pub(super) async fn provide_image(docker: &Docker, file: &ContainerFile) -> anyhow::Result<()> {
     let image = file.image();
     // The command line knows the logins, which the API would have to be given.
-    if file.may_pull && has_status(&docker.inspect_image(image).await, NOT_FOUND) {
+    if file.may_pull && has_status(&inspect_image(docker, image).await, NOT_FOUND) {
         program::run("docker", &["pull", "--quiet", "--", image], TIMEOUT).await?;
     }
     images::tag_if_dangling(docker, image).await;
@@ -34,7 +35,7 @@ pub(super) async fn provide_image(docker: &Docker, file: &ContainerFile) -> anyh
 
 /// Fails if the machine has lost an image that no registry is known to have. A pull by its tag could bring a stranger's image.
 pub(super) async fn require_local_image(docker: &Docker, reference: &str) -> anyhow::Result<()> {
-    if has_status(&docker.inspect_image(reference).await, NOT_FOUND) {
+    if has_status(&inspect_image(docker, reference).await, NOT_FOUND) {
         return Err(fault(
             format!(
                 "the image {reference} was deleted from this machine, and it did not come from a registry"

@@ -39,7 +39,8 @@ async fn stop_leftover(unit: &str) -> anyhow::Result<()> {
 pub(super) async fn stop_container(container: &str, process: Option<&MainProcess>) -> anyhow::Result<()> {
     let through_docker = async {
         let docker = timeout(CONNECT_TIMEOUT, connect()).await??;
-        anyhow::Ok(docker.stop_container(container, None).await?)
+        docker.stop_container(container, None).await?;
+        anyhow::Ok(())
     };
     let Some(process) = process else { return through_docker.await };
     let grace = Duration::from_secs(process.stop_seconds);

@@ -85,7 +85,7 @@ async fn open() -> Result<Docker, String> {
 }
 
 async fn connect(host: &str) -> Result<Docker, Error> {
-    docker_client::new(host, REQUEST_TIMEOUT_SECONDS)?.negotiate_version().await
+    docker_client::connect(host, REQUEST_TIMEOUT_SECONDS).await
 }
 
 /// Reports the root cause, because bollard's own message only names a layer of its HTTP library.

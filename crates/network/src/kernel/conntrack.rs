@@ -4,17 +4,19 @@
 //! and a TCP client would repeat its SYN to a dead machine until it gives up.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use neli::attr::Attribute as _;
-use neli::consts::nl::{NlmF, NlmFFlags};
+use neli::consts::nl::{NlmF, Nlmsg};
 use neli::consts::socket::NlFamily;
-use neli::genl::{Genlmsghdr, Nlattr};
-use neli::nl::{NlPayload, Nlmsghdr};
-use neli::socket::NlSocketHandle;
+use neli::genl::{AttrTypeBuilder, Genlmsghdr, GenlmsghdrBuilder, Nlattr, NlattrBuilder};
+use neli::nl::{NlPayload, NlmsghdrBuilder};
+use neli::socket::synchronous::NlSocketHandle;
 use neli::types::{Buffer, GenlBuffer};
+use neli::utils::Groups;
 
 // These numbers are from the kernel's `linux/netfilter/nfnetlink_conntrack.h`.
 const GET: u16 = 0x0101;
@@ -69,43 +71,59 @@ pub(crate) fn delete_unanswered_connections(is_outdated: impl Fn(&Flow) -> bool)
 }
 
 fn connect() -> anyhow::Result<NlSocketHandle> {
-    NlSocketHandle::connect(NlFamily::Netfilter, None, &[]).context("cannot open a netlink socket")
+    NlSocketHandle::connect(NlFamily::Netfilter, None, Groups::empty())
+        .context("cannot open a netlink socket")
 }
 
 fn find(is_wanted: impl Fn(&Flow) -> bool) -> anyhow::Result<BTreeSet<Tuple>> {
-    let (mut socket, mut found) = (connect()?, BTreeSet::new());
-    send(&mut socket, GET, &[NlmF::Request, NlmF::Dump], GenlBuffer::new())?;
-    for response in socket.iter::<u16, Message>(false) {
-        let NlPayload::Payload(message) = response?.nl_payload else { continue };
-        let attributes = message.get_attr_handle();
-        if let [Some(original), Some(reply), Some(status)] =
-            [TUPLE_ORIGINAL, TUPLE_REPLY, STATUS].map(|name| attributes.get_attribute(name))
-            && flow(original, reply, status).is_some_and(|flow| is_wanted(&flow))
-        {
-            found.insert(original.payload().as_ref().to_vec());
+    let (socket, mut found) = (connect()?, BTreeSet::new());
+    send(&socket, GET, NlmF::REQUEST | NlmF::DUMP, GenlBuffer::new())?;
+    // The list spans several datagrams, and ends with a message of the type `Done`, or with an error.
+    loop {
+        let (responses, _) = socket.recv::<u16, Message>()?;
+        for response in responses {
+            let response = response?;
+            match response.nl_payload() {
+                _ if *response.nl_type() == u16::from(Nlmsg::Done) => return Ok(found),
+                NlPayload::Err(refusal) => {
+                    return Err(io::Error::from_raw_os_error(-*refusal.error()))
+                        .context("the kernel refuses to list its flows");
+                }
+                NlPayload::Payload(message) => found.extend(tuple_if(message, &is_wanted)),
+                _ => {}
+            }
         }
     }
-    Ok(found)
+}
+
+fn tuple_if(message: &Message, is_wanted: impl Fn(&Flow) -> bool) -> Option<Tuple> {
+    let attributes = message.attrs().get_attr_handle();
+    let [original, reply, status] =
+        [TUPLE_ORIGINAL, TUPLE_REPLY, STATUS].map(|name| attributes.get_attribute(name));
+    let original = original?;
+    is_wanted(&flow(original, reply?, status?)?).then(|| original.payload().as_ref().to_vec())
 }
 
 fn delete(tuples: &BTreeSet<Tuple>) -> anyhow::Result<()> {
-    let mut socket = connect()?;
+    let socket = connect()?;
     // The only likely failure is that a flow has expired meanwhile, so the responses are not read.
     for tuple in tuples {
-        let tuple = Attribute::new(true, false, TUPLE_ORIGINAL, tuple.as_slice())?;
-        send(&mut socket, DELETE, &[NlmF::Request], std::iter::once(tuple).collect())?;
+        let kind = AttrTypeBuilder::default().nla_nested(true).nla_type(TUPLE_ORIGINAL).build()?;
+        let tuple = NlattrBuilder::default().nla_type(kind).nla_payload(tuple.as_slice()).build()?;
+        send(&socket, DELETE, NlmF::REQUEST, std::iter::once(tuple).collect())?;
     }
     Ok(())
 }
 
 fn send(
-    socket: &mut NlSocketHandle,
+    socket: &NlSocketHandle,
     kind: u16,
-    flags: &[NlmF],
+    flags: NlmF,
     attributes: GenlBuffer<u16, Buffer>,
 ) -> anyhow::Result<()> {
-    let payload = NlPayload::Payload(Message::new(AF_INET, 0, attributes));
-    Ok(socket.send(Nlmsghdr::new(None, kind, NlmFFlags::new(flags), None, None, payload))?)
+    let message: Message = GenlmsghdrBuilder::default().cmd(AF_INET).version(0).attrs(attributes).build()?;
+    let request = NlmsghdrBuilder::default().nl_type(kind).nl_flags(flags);
+    Ok(socket.send(&request.nl_payload(NlPayload::Payload(message)).build()?)?)
 }
 
 fn flow(original: &Attribute, reply: &Attribute, status: &Attribute) -> Option<Flow> {

@@ -1,7 +1,7 @@
 //! Reads the responses that bollard rejects.
 //!
 //! bollard's enums have only Docker's values, so one unknown word makes a whole response unreadable. Podman
-//! has more states, such as `stopped` and `initialized`. bollard returns the rejected body, and these
+//! has more states, such as `initialized`. bollard returns the rejected body, and these
 //! functions read the fields that corediscover uses from it.
 
 use bollard::errors::Error;
@@ -63,7 +63,9 @@ pub(super) fn event(error: Error) -> Response<EventMessage> {
 /// Parses the rejected body again after `repair` has changed it. Returns `error` if that fails too.
 fn reread<T: DeserializeOwned>(error: Error, repair: impl FnOnce(&mut Value)) -> Response<T> {
     let Error::JsonDataError { contents, .. } = &error else { return Err(error) };
-    let Ok(mut body) = serde_json::from_str::<Value>(contents) else { return Err(error) };
+    // In a stream, the events that have arrived together with the rejected one follow it.
+    let first = serde_json::Deserializer::from_str(contents).into_iter::<Value>().next();
+    let Some(Ok(mut body)) = first else { return Err(error) };
     repair(&mut body);
     serde_json::from_value(body).map_err(|_| error)
 }
@@ -80,8 +82,6 @@ fn translate_state(state: &mut Value) {
         "paused"
     } else if state["Running"] == true {
         "running"
-    } else if state["Status"] == "stopped" {
-        "exited"
     } else {
         "created"
     };
@@ -95,5 +95,18 @@ fn translate_state(state: &mut Value) {
         && HealthStatusEnum::deserialize(&*status).is_err()
     {
         *status = "starting".into();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bollard::errors::Error;
+
+    #[test]
+    fn rejected_event_is_read_although_others_follow_it() {
+        let contents =
+            "\n{\"Type\": \"pod\", \"Action\": \"start\"}\n{\"Action\": \"die\"}\n{\"Act".to_owned();
+        let event = super::event(Error::JsonDataError { message: String::new(), contents, column: 0 });
+        assert_eq!(event.unwrap().action.as_deref(), Some("start"));
     }
 }

@@ -249,7 +249,7 @@ pub(super) fn of(json: &Json, wanted: Type) -> Value {
         (Type::Int, _) => Value::Int(json.as_i64().unwrap_or_default()),
         (Type::Uint64, _) => Value::Uint64(json.as_u64().unwrap_or_default()),
         (Type::Time, _) => match json.as_str().unwrap_or_default().parse::<Timestamp>() {
-            Ok(time) => Value::Time(time.to_zoned(TimeZone::UTC).into()),
+            Ok(time) => Value::Time(time.to_zoned_datetime(TimeZone::UTC).into()),
             Err(_) => Value::zero(wanted),
         },
         (Type::Pointer(schema), _) => Value::Pointer(schema.fill(|field| field_of(json, schema, field))),

@@ -66,7 +66,7 @@ pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Con
 }
 
 fn parse_since(text: &str) -> anyhow::Result<Timestamp> {
-    since::parse(text, &Timestamp::now().to_zoned(zones::local()), zones::named).ok_or_else(|| {
+    since::parse(text, &Timestamp::now().to_zoned_datetime(zones::local()), zones::named).ok_or_else(|| {
         let hint = "write it like `10m`, `yesterday`, `14:30` or `2026-03-05 14:30 UTC`";
         fault(format!("`{text}` is not a time"), hint).context(Usage("invalid value of --since"))
     })

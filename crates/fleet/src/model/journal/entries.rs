@@ -60,7 +60,7 @@ impl Entry {
             Format::Json => return format!("{}\n", Value::Object(self.fields.clone())),
             Format::Message => String::new(),
             Format::Labelled => {
-                let time = self.time.to_zoned(zone.clone()).strftime("%FT%T%.3f%:z").to_string();
+                let time = self.time.to_zoned_datetime(zone.clone()).strftime("%FT%T%.3f%:z").to_string();
                 escaped(&format!("{time} {machine} {name}: "))
             }
         };

@@ -2,7 +2,7 @@
 
 use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
-use jiff::{SignedDuration, Timestamp, Zoned};
+use jiff::{SignedDuration, Timestamp, ZonedDateTime};
 
 /// systemd's units of time, with their lengths in seconds.
 const UNITS: [(&str, f64); 9] = [
@@ -20,7 +20,7 @@ const UNITS: [(&str, f64); 9] = [
 /// Parses a time. One without a zone is in the zone of `now`, and a span without a sign is in the past.
 pub(crate) fn parse(
     text: &str,
-    now: &Zoned,
+    now: &ZonedDateTime,
     find_zone: impl Fn(&str) -> Option<TimeZone>,
 ) -> Option<Timestamp> {
     let text = text.trim();
@@ -60,7 +60,7 @@ fn span(mut text: &str) -> Option<SignedDuration> {
     }
 }
 
-fn absolute(text: &str, now: &Zoned) -> Option<Timestamp> {
+fn absolute(text: &str, now: &ZonedDateTime) -> Option<Timestamp> {
     let is_weekday =
         |word: &str| ["%a", "%A"].iter().any(|form| jiff::fmt::strtime::parse(form, word).is_ok());
     let text = text.split_once(' ').filter(|(first, _)| is_weekday(first)).map_or(text, |(_, rest)| rest);
@@ -88,7 +88,10 @@ mod tests {
     use super::{TimeZone, Timestamp};
 
     fn parse(text: &str) -> Option<String> {
-        let now = "2026-03-10T12:00:00Z".parse::<Timestamp>().unwrap().to_zoned(TimeZone::fixed(offset(2)));
+        let now = "2026-03-10T12:00:00Z"
+            .parse::<Timestamp>()
+            .unwrap()
+            .to_zoned_datetime(TimeZone::fixed(offset(2)));
         let instant =
             super::parse(text, &now, |name| (name == "Asia/Tokyo").then(|| TimeZone::fixed(offset(9))));
         instant.map(|instant| instant.strftime("%d %T%.f").to_string())

@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use jiff::civil::DateTime;
 use jiff::tz::{Offset, TimeZone};
 
@@ -134,7 +134,7 @@ fn number(out: &mut String, number: i64, width: usize, pad: Pad) {
 }
 
 /// Formats `time` according to `layout`.
-pub(super) fn format(time: &Zoned, layout: &str) -> String {
+pub(super) fn format(time: &ZonedDateTime, layout: &str) -> String {
     let mut out = String::new();
     let mut rest = layout;
     while let Some(first) = rest.chars().next() {
@@ -149,7 +149,7 @@ pub(super) fn format(time: &Zoned, layout: &str) -> String {
     out
 }
 
-fn write_part(out: &mut String, time: &Zoned, part: Part) {
+fn write_part(out: &mut String, time: &ZonedDateTime, part: Part) {
     let month = MONTHS[usize::try_from(time.month() - 1).unwrap_or_default() % 12];
     let day = DAYS[usize::try_from(time.weekday().to_monday_zero_offset()).unwrap_or_default() % 7];
     let hour12 = (time.hour() + 11) % 12 + 1;
@@ -183,7 +183,7 @@ fn write_part(out: &mut String, time: &Zoned, part: Part) {
 }
 
 /// The time zone's abbreviation, or its offset if it has none.
-fn zone_name(time: &Zoned) -> String {
+fn zone_name(time: &ZonedDateTime) -> String {
     let info = time.time_zone().to_offset_info(time.timestamp());
     let name = info.abbreviation();
     if name.starts_with(|first: char| first.is_ascii_alphabetic()) {
@@ -230,7 +230,7 @@ struct ParsedFields {
 }
 
 /// Parses `text` according to `layout`. A time without an offset is interpreted in `zone`.
-pub(super) fn parse(layout: &str, text: &str, zone: &TimeZone) -> Option<Zoned> {
+pub(super) fn parse(layout: &str, text: &str, zone: &TimeZone) -> Option<ZonedDateTime> {
     let mut read = ParsedFields {
         year: 0,
         month: 1,
@@ -266,7 +266,7 @@ pub(super) fn parse(layout: &str, text: &str, zone: &TimeZone) -> Option<Zoned> 
         Some(seconds) => TimeZone::fixed(Offset::from_seconds(seconds).ok()?),
         None => zone.clone(),
     };
-    text.is_empty().then(|| civil.to_zoned(zone).ok()).flatten()
+    text.is_empty().then(|| civil.to_zoned_datetime(zone).ok()).flatten()
 }
 
 fn digits<T: std::str::FromStr>(text: &mut &str, least: usize, most: usize) -> Option<T> {
@@ -360,7 +360,7 @@ mod tests {
     #[test]
     fn formats_and_parses_go_layouts() {
         let zone = TimeZone::fixed(Offset::constant(2));
-        let time = date(2024, 3, 5).at(14, 7, 9, 120_000_000).to_zoned(zone).unwrap();
+        let time = date(2024, 3, 5).at(14, 7, 9, 120_000_000).to_zoned_datetime(zone).unwrap();
         for (layout, want) in [
             (RFC3339, "2024-03-05T14:07:09+02:00"),
             ("Mon Jan _2 15:04:05 2006", "Tue Mar  5 14:07:09 2024"),

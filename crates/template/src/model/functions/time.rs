@@ -1,6 +1,6 @@
 //! Formatting and methods for times and durations.
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use jiff::tz::TimeZone;
 
 use super::super::run::Session;
@@ -10,7 +10,7 @@ use super::layout::{self, RFC3339};
 use super::{Function, fixed, open};
 
 pub(super) const FUNCTIONS: &[Function] = &[open("timestamp", &[], Type::String, |session, values| {
-    let now = session.facts.now().to_zoned(TimeZone::UTC);
+    let now = session.facts.now().to_zoned_datetime(TimeZone::UTC);
     match values {
         [] => Ok(layout::format(&now, RFC3339).into()),
         [Value::Text(layout)] if **layout == *b"unix" => Ok(now.timestamp().as_second().to_string().into()),
@@ -23,7 +23,7 @@ pub(super) const FUNCTIONS: &[Function] = &[open("timestamp", &[], Type::String,
 })];
 
 /// Formats a time like Go's `Time.String`.
-pub(crate) fn shown(time: &Zoned) -> String {
+pub(crate) fn shown(time: &ZonedDateTime) -> String {
     layout::format(time, "2006-01-02 15:04:05.999999999 -0700 MST")
 }
 
@@ -57,7 +57,7 @@ pub(crate) fn duration(nanoseconds: i64) -> String {
     }
 }
 
-fn of_time(values: &[Value], read: impl FnOnce(&Zoned) -> Value) -> Value {
+fn of_time(values: &[Value], read: impl FnOnce(&ZonedDateTime) -> Value) -> Value {
     match &values[0] {
         Value::Time(time) => read(time),
         _ => Value::Nothing,

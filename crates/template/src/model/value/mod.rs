@@ -10,7 +10,7 @@ pub(crate) mod types;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 
 pub(crate) use self::map::{Key, Map};
 pub(crate) use self::text::{Text, characters, decode};
@@ -41,7 +41,7 @@ pub(crate) enum Value {
     NilPointer(&'static Schema),
     Channel(Arc<Channel>),
     Scratch(Map),
-    Time(Arc<Zoned>),
+    Time(Arc<ZonedDateTime>),
     /// Nanoseconds.
     Duration(i64),
 }

@@ -1,6 +1,6 @@
 //! Number conversions and float formatting that match Go's.
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use jiff::civil;
 use jiff::tz::TimeZone;
 
@@ -33,8 +33,8 @@ pub(crate) fn int(length: usize) -> i64 {
 }
 
 /// Go's zero time: January 1 of year 1.
-pub(crate) fn zero_time() -> Zoned {
-    civil::date(1, 1, 1).to_zoned(TimeZone::UTC).unwrap_or_default()
+pub(crate) fn zero_time() -> ZonedDateTime {
+    civil::date(1, 1, 1).to_zoned_datetime(TimeZone::UTC).unwrap_or_default()
 }
 
 /// A number as `0.DIGITS × 10^exponent`.

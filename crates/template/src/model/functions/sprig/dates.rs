@@ -2,7 +2,7 @@
 
 use corediscover_base::duration;
 use jiff::tz::TimeZone;
-use jiff::{SignedDuration, Timestamp, Zoned};
+use jiff::{SignedDuration, Timestamp, ZonedDateTime};
 
 use super::super::super::run::Session;
 use super::super::super::value::{Type, Value};
@@ -16,7 +16,7 @@ const LOCAL_ZONE: &str = "Local";
 pub(super) const FUNCTIONS: &[Function] = &[
     fixed("sprig_now", &[], |session, _| {
         let zone = time::zone(session, LOCAL_ZONE);
-        Ok(Value::Time(session.facts.now().to_zoned(zone).into()))
+        Ok(Value::Time(session.facts.now().to_zoned_datetime(zone).into()))
     }),
     fixed("sprig_date", &[STRING, ANY], |session, values| {
         Ok(shown(session, &text_of(&values[0]).lossy(), &values[1], LOCAL_ZONE))
@@ -87,7 +87,7 @@ fn moment(session: &Session<'_>, value: &Value) -> Timestamp {
 }
 
 fn shown(session: &Session<'_>, layout: &str, value: &Value, zone: &str) -> Value {
-    layout::format(&moment(session, value).to_zoned(time::zone(session, zone)), layout).into()
+    layout::format(&moment(session, value).to_zoned_datetime(time::zone(session, zone)), layout).into()
 }
 
 fn in_zone(session: &Session<'_>, values: &[Value]) -> Value {
@@ -97,7 +97,7 @@ fn in_zone(session: &Session<'_>, values: &[Value]) -> Value {
 fn modified(values: &[Value]) -> Outcome {
     let nanoseconds = duration::parse(&text_of(&values[0]).lossy()).map_err(|error| error.to_string())?;
     let Value::Time(time) = &values[1] else { return Ok(values[1].clone()) };
-    let later: Result<Zoned, _> = time.checked_add(SignedDuration::from_nanos(nanoseconds));
+    let later: Result<ZonedDateTime, _> = time.checked_add(SignedDuration::from_nanos(nanoseconds));
     later.map(|time| Value::Time(time.into())).map_err(|error| error.to_string())
 }
 
