@@ -14,6 +14,7 @@ mod forward;
 mod image_store;
 mod layers;
 mod lifecycle;
+mod metadata;
 mod operating;
 mod outcomes;
 mod postgres;

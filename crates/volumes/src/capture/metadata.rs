@@ -11,6 +11,7 @@ use rustix::io::Errno;
 
 /// The attributes that mean the same on another machine. The guard's stamp and SELinux's labels are not among them.
 const PORTABLE: [&[u8]; 3] = [b"user.", b"system.posix_acl_", b"security.capability"];
+const ACCESS_ACL: &str = "system.posix_acl_access";
 /// Linux's limit for an attribute's value, and for the list of names.
 const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 
@@ -33,10 +34,11 @@ pub(super) fn copy(source: &File, found: &Metadata, target: &File) -> io::Result
     target.set_times(FileTimes::new().set_modified(found.modified()?))
 }
 
-/// For a link or a special file, which must not be opened.
-pub(super) fn copy_to_path(found: &Metadata, target: &Path) -> io::Result<()> {
+/// For a link or a special file, which must not be opened. `source` is the path of its descriptor.
+pub(super) fn copy_to_path(source: &Path, found: &Metadata, target: &Path) -> io::Result<()> {
     lchown(target, Some(found.uid()), Some(found.gid()))?;
     if !found.is_symlink() {
+        copy_acl(source, target)?;
         fs::set_permissions(target, found.permissions())?;
     }
     let time = Timespec { tv_sec: found.mtime(), tv_nsec: found.mtime_nsec() };
@@ -44,9 +46,22 @@ pub(super) fn copy_to_path(found: &Metadata, target: &Path) -> io::Result<()> {
     Ok(rustix::fs::utimensat(CWD, target, &times, AtFlags::SYMLINK_NOFOLLOW)?)
 }
 
+/// The mode of a file with an ACL shows the ACL's mask as the rights of the group, so the mode alone could grant too much.
+fn copy_acl(source: &Path, target: &Path) -> rustix::io::Result<()> {
+    let mut acl = vec![0_u8; ATTRIBUTE_BYTES_MAX];
+    match rustix::fs::getxattr(source, ACCESS_ACL, &mut acl[..]) {
+        // The copy may have inherited one from its directory.
+        Err(Errno::NODATA | Errno::NOTSUP) => match rustix::fs::lremovexattr(target, ACCESS_ACL) {
+            Err(Errno::NODATA | Errno::NOTSUP) => Ok(()),
+            result => result,
+        },
+        length => rustix::fs::lsetxattr(target, ACCESS_ACL, &acl[..length?], XattrFlags::empty()),
+    }
+}
+
 fn attribute_names(file: &File) -> io::Result<BTreeSet<Vec<u8>>> {
-    // Most files have none, which an empty buffer shows.
-    if matches!(rustix::fs::flistxattr(file, &mut [0_u8; 0][..]), Ok(0) | Err(Errno::NOTSUP)) {
+    // Most files have none, and need no buffer.
+    if matches!(rustix::fs::flistxattr_query(file), Ok(0) | Err(Errno::NOTSUP)) {
         return Ok(BTreeSet::new());
     }
     let mut list = vec![0_u8; ATTRIBUTE_BYTES_MAX];

@@ -209,12 +209,12 @@ impl Walk<'_> {
                     OsStr::from_bytes(rustix::fs::readlinkat(handle, "", Vec::new())?.as_bytes()),
                     target,
                 )?;
-                metadata::copy_to_path(&found, target)?;
+                metadata::copy_to_path(&path_of(handle), &found, target)?;
             }
             _ => {
                 paths::remove(target)?;
                 rustix::fs::mknodat(CWD, target, kind, Mode::empty(), found.rdev())?;
-                metadata::copy_to_path(&found, target)?;
+                metadata::copy_to_path(&path_of(handle), &found, target)?;
             }
         }
         Ok(0)

@@ -1,5 +1,6 @@
 //! Tests the mirror on real files.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, symlink};
 use std::os::unix::net::UnixListener;
@@ -11,6 +12,7 @@ use corediscover_catalog::volume_backups::Part;
 use corediscover_host::files::write_atomic;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
+use rustix::fs::{CWD, Mode, XattrFlags};
 use tempfile::TempDir;
 
 use super::content::{Overrun, Pass};
@@ -101,6 +103,65 @@ fn link_is_copied_as_a_link_and_a_socket_is_left_out() {
     assert!(Command::new("mkfifo").arg(trees.source.join("queue")).status().unwrap().success());
     assert_eq!(trees.freeze(), Part { bytes: 0, files: 3 });
     assert_eq!(listing(&trees.copy()), listing(&trees.source));
+}
+
+const ACCESS_ACL: &str = "system.posix_acl_access";
+const DEFAULT_ACL: &str = "system.posix_acl_default";
+
+/// An ACL in the kernel's format, which lets a named user write, and the file's group only read.
+fn acl() -> Vec<u8> {
+    let user = rustix::process::getuid().as_raw();
+    // The tags stand for the owner, a named user, the group, the mask and all others.
+    let entries = [(1, 7, u32::MAX), (2, 6, user), (4, 4, u32::MAX), (16, 6, u32::MAX), (32, 0, u32::MAX)];
+    let entries = entries.map(|(tag, rights, id)| [[tag, 0, rights, 0], id.to_le_bytes()]);
+    [&[2, 0, 0, 0], entries.as_flattened().as_flattened()].concat()
+}
+
+/// The user attributes and the ACLs of a file.
+fn attributes(path: &Path) -> BTreeMap<&'static str, Vec<u8>> {
+    let read = |name| {
+        let mut value = [0; 256];
+        let length = rustix::fs::lgetxattr(path, name, &mut value).ok()?;
+        Some((name, value[..length].to_vec()))
+    };
+    ["user.a", "user.empty", ACCESS_ACL, DEFAULT_ACL].into_iter().filter_map(read).collect()
+}
+
+#[test]
+fn user_attributes_and_acls_are_copied_removed_and_not_inherited() {
+    let mut trees = Trees::new();
+    let source = trees.source.clone();
+    let set = |file: &str, name: &str, value: &[u8]| {
+        rustix::fs::lsetxattr(source.join(file), name, value, XattrFlags::empty())
+            .expect("the file system of TMPDIR supports ACLs and user attributes");
+    };
+    let create = |file: &str, pipe: &str| {
+        File::create(source.join(file)).unwrap();
+        rustix::fs::mkfifoat(CWD, source.join(pipe), Mode::RUSR | Mode::WUSR).unwrap();
+    };
+    let compare = |trees: &Trees, counts: &[(&str, usize)]| {
+        for (file, count) in counts {
+            let copied = attributes(&trees.copy().join(file));
+            assert_eq!((copied.len(), copied), (*count, attributes(&source.join(file))), "{file}");
+        }
+        assert_eq!(listing(&trees.copy()), listing(&source));
+    };
+    create("file", "pipe");
+    set("file", "user.a", b"\0\xff");
+    set("file", "user.empty", b"");
+    for (file, name) in [("file", ACCESS_ACL), ("pipe", ACCESS_ACL), (".", ACCESS_ACL), (".", DEFAULT_ACL)] {
+        set(file, name, &acl());
+    }
+    trees.mirror.update(Pass::Live).unwrap();
+    compare(&trees, &[("file", 3), ("pipe", 1), (".", 2)]);
+
+    create("new file", "new pipe");
+    for (file, name) in [("file", "user.empty"), ("new file", ACCESS_ACL), ("new pipe", ACCESS_ACL)] {
+        rustix::fs::lremovexattr(source.join(file), name).unwrap();
+    }
+    set("file", "user.a", b"changed");
+    trees.freeze();
+    compare(&trees, &[("file", 2), ("pipe", 1), (".", 2), ("new file", 0), ("new pipe", 0)]);
 }
 
 #[test]
