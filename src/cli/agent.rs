@@ -4,11 +4,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::ArgAction;
-use corediscover_agent::config::{
+use corediscover_agent::{Agent, Birth};
+use corediscover_agent_config::{
     AclFragment, ConsulImage, Dialect, EncryptFragment, Fragment, GivenKey, HttpFragment, LogFragment,
     Settings, Source, parse_file, read_paths,
 };
-use corediscover_agent::{Agent, Birth};
 use corediscover_base::duration;
 use corediscover_doctor::installation::CONFIG_DIR_VARIABLE;
 use corediscover_host::hint::advise_if_none;

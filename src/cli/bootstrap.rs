@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, bail};
-use corediscover_agent::config::Fragment;
+use corediscover_agent_config::Fragment;
 use corediscover_base::address::{AddressSource, Choice, interface_name};
 use corediscover_base::names::MachineId;
 use corediscover_bootstrap::version::Space;

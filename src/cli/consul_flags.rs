@@ -4,7 +4,7 @@
 //! a warning, so that command lines written for Consul still start an agent.
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
-use corediscover_agent::config::KEYS;
+use corediscover_agent_config::KEYS;
 use corediscover_base::configuration::table::Support;
 use corediscover_host::hint::fault;
 

@@ -4,7 +4,7 @@
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
-use corediscover_agent::config::ConsulImage;
+use corediscover_agent_config::ConsulImage;
 use corediscover_host::hint::fault;
 
 use super::NAME;

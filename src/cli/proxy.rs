@@ -7,14 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use anyhow::Context as _;
+use corediscover_base::domain::{Domain, DomainError};
 use corediscover_catalog::acl::MachineToken;
 use corediscover_host::hint::WithHint as _;
 use corediscover_host::process::successor_can_take_over;
 use corediscover_host::tasks::{StopRequest, Tasks};
-use corediscover_provision::model::SpecError;
 use corediscover_provision::model::in_force::VARIABLE;
 use corediscover_provision::model::proxy::{HAND_OVER_VARIABLE, IPV6_VARIABLE, ONLY_ROUTES_VARIABLE};
-use corediscover_provision::model::spec::Domain;
 use corediscover_proxy::{Options, Routing, Settings};
 use tokio::sync::Notify;
 
@@ -142,7 +141,7 @@ pub(crate) fn run(mut args: Args) -> anyhow::Result<u8> {
 }
 
 /// Parses a domain that may be empty, like [`path_or_nothing`] for paths.
-fn domain_or_nothing(text: &str) -> Result<Option<Domain>, SpecError> {
+fn domain_or_nothing(text: &str) -> Result<Option<Domain>, DomainError> {
     if text.is_empty() { Ok(None) } else { text.parse().map(Some) }
 }
 

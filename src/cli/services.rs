@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use corediscover_agent::config::read_paths;
+use corediscover_agent_config::read_paths;
 use corediscover_base::url::escape;
 use corediscover_client::Reply;
 use corediscover_dns::model::is_host_address;

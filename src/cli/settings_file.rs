@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use anyhow::Context as _;
-use corediscover_agent::config::{AclFragment, Fragment};
+use corediscover_agent_config::{AclFragment, Fragment};
 use corediscover_host::files::read_text;
 use corediscover_host::hint::WithHint as _;
 use corediscover_host::interfaces;

@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use corediscover_agent::config::{Dialect, MissingDataDir, Settings, read_paths};
+use corediscover_agent_config::{Dialect, MissingDataDir, Settings, read_paths};
 use corediscover_host::hint;
 
 use super::{EXIT_FAILED, EXIT_SUCCESS, Output, block_on};
@@ -49,7 +49,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         let mut fragment = read_paths(&paths, dialect)?;
         fragment.assume_missing_addresses()?;
         let mut settings = Settings::check(fragment, &corediscover_host::name()?)?;
-        let warnings = block_on(async { settings.preflight() })?;
+        let warnings = block_on(async { corediscover_agent::preflight(&settings) })?;
         settings.warnings.extend(warnings);
         Ok(settings)
     };

@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use corediscover_agent::config::{ClosedWanPort, Dialect, Fragment, parse_file};
+use corediscover_agent_config::{ClosedWanPort, Dialect, Fragment, parse_file};
 use corediscover_host::hint::{causes, fault};
 use corediscover_provision::model::wan::{CLOSED_VARIABLE, VARIABLE, Wan};
 use serde_json::{Value, json};

@@ -3,7 +3,7 @@
 
 use std::hint::black_box;
 
-use corediscover_agent::config::{Dialect, parse_file};
+use corediscover_agent_config::{Dialect, parse_file};
 use corediscover_base::address::{AddressSource, Flags, InterfaceAddress, template, variables};
 use corediscover_base::dns::Name;
 use corediscover_base::glob::glob;

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use anyhow::Context as _;
+use corediscover_agent_config::Settings;
 use corediscover_election::{INCARNATION_FILE, Incarnation};
 use corediscover_host::data_dir::refuse_consul_server;
 use corediscover_host::disk::{Disk, FileLock, HostDisk};
@@ -13,8 +14,6 @@ use corediscover_host::files::{
 };
 use corediscover_host::hint::WithHint as _;
 use corediscover_host::site::Site;
-
-use crate::config::Settings;
 
 /// File that is locked while an agent uses the data directory.
 pub(crate) const LOCK_FILE: &str = "agent.lock";

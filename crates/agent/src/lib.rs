@@ -4,7 +4,6 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | [`config`] | merges flags and files, and validates them into settings |
 //! | `startup` | builds the agent from its settings, and handles reloads |
 //! | [`federation`] | the connections to other datacenters, their lookups, and ACL replication |
 //! | `formation` | forming and joining a cluster; `cluster_node.rs` holds the cluster logic that simulated machines also run |
@@ -41,14 +40,13 @@
 //! and josekit enables `preserve_order` in `serde_json`. The checks of claims are our own, because they follow
 //! Consul's leeways and take the time as a value.
 
-pub mod config;
 mod data_dir;
 pub mod federation;
 mod formation;
 mod keys;
 pub mod login;
 pub mod membership;
-pub mod protection;
+mod protection;
 mod role;
 #[cfg(test)]
 mod simulation;
@@ -60,6 +58,7 @@ pub mod watches;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use corediscover_agent_config::{Settings, Source};
 use corediscover_agent_core::acl::Acl;
 use corediscover_agent_core::handle::{ClusterKeys, Leaving};
 use corediscover_base::key_ring::KeyRing;
@@ -71,13 +70,11 @@ use corediscover_host::tasks::{StopRequest, Tasks};
 use corediscover_local::local::LocalState;
 use tokio::sync::watch;
 
-pub use self::formation::bootstrap::{GOSSIP_BIRTH_FILE, GOSSIP_BIRTH_FORMAT};
-pub use self::formation::members::PEERS_FORMAT;
 pub use self::keys::key_store::{KEY_RING_FILE, KEY_RING_FORMAT, NextKey};
 use self::role::Roles;
 use self::sockets::Sockets;
 pub use self::startup::data_reset::reset as reset_data;
-use crate::config::{Settings, Source};
+pub use self::startup::preflight::preflight;
 
 /// How this agent finds or bootstraps its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -218,11 +215,11 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
+    use corediscover_agent_config::{Dialect, Fragment, parse_file};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpStream;
 
     use super::{Agent, Birth, Settings, Source};
-    use crate::config::{Dialect, Fragment, parse_file};
 
     /// Generous timeout, reached only if the test hangs.
     const DEADLINE: Duration = Duration::from_mins(1);

@@ -1,35 +1,13 @@
-//! Lists the agent's listeners and TLS files, for the report that `doctor` reads.
+//! Lists the agent's listeners, for the report that `doctor` reads.
 
 use std::net::SocketAddr;
 
+use corediscover_agent_config::{HttpAddress, Settings};
 use corediscover_agent_core::protection::{Inspector, LoadedFiles};
 use corediscover_base::protection::{Listener, Service};
-use corediscover_host::tls::TlsFiles;
 use corediscover_raft::rpc::Encryption;
 
-use crate::config::{HttpAddress, Settings};
 use crate::sockets::Sockets;
-
-/// Returns the TLS files that an agent with these settings depends on.
-pub fn tls_files(settings: &Settings) -> Vec<TlsFiles> {
-    let tls = &settings.tls;
-    // Without verification, the agent ignores unusable files.
-    let rpc = tls.rpc.clone().filter(|rpc| rpc.verify_incoming || rpc.verify_outgoing).map(|rpc| TlsFiles {
-        service: Service::Rpc,
-        certificate: rpc.certificate,
-        authorities: rpc.authorities,
-        verify_incoming: rpc.verify_incoming,
-        server_name: rpc.server_name,
-    });
-    let https = settings.ports.https.map(|_| TlsFiles {
-        service: Service::Https,
-        certificate: tls.certificate.clone(),
-        authorities: tls.client_authorities.clone().unwrap_or_default(),
-        verify_incoming: tls.client_authorities.is_some(),
-        server_name: None,
-    });
-    rpc.into_iter().chain(https).collect()
-}
 
 /// Creates the source of the report for an agent that listens on `sockets`.
 pub(crate) fn inspector(settings: &Settings, sockets: &Sockets, encryption: &Encryption) -> Inspector {
@@ -51,5 +29,5 @@ pub(crate) fn inspector(settings: &Settings, sockets: &Sockets, encryption: &Enc
             listeners.push(Listener { service: Service::Http, address: path.display().to_string() });
         }
     }
-    Inspector::new(listeners, encryption.rejections().clone(), LoadedFiles::read(&tls_files(settings)))
+    Inspector::new(listeners, encryption.rejections().clone(), LoadedFiles::read(&settings.tls_files()))
 }

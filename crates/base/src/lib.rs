@@ -9,6 +9,7 @@
 //! | [`hcl`] | the HCL 1 parser |
 //! | [`configuration`] | configuration values with their line numbers, and the table type that records how each key is supported |
 //! | [`key_ring`] | the keyring, and the rule for which of two keyrings is newer |
+//! | [`cluster_ca`], [`machine_token`] | the certificates and tokens that the catalog stores, and that `host` signs or reads from files |
 //! | [`protocol`], [`tags`] | the protocol version, and the gossip tags in which members announce it |
 //! | [`dns`] | DNS names, records and the wire format |
 //! | [`container`], [`unit_file`] | descriptions of containers and systemd units |
@@ -19,12 +20,14 @@
 
 pub mod address;
 pub mod architecture;
+pub mod cluster_ca;
 pub mod cluster_key;
 pub mod configuration;
 pub mod container;
 pub mod count;
 pub mod diff;
 pub mod dns;
+pub mod domain;
 pub mod duration;
 pub mod glob;
 pub mod hcl;
@@ -32,6 +35,7 @@ pub mod host_facts;
 pub mod installation;
 pub mod key_ring;
 pub mod lines;
+pub mod machine_token;
 pub mod meta_limits;
 pub mod metadata;
 pub mod mount_table;

@@ -1,6 +1,6 @@
 //! Passes the collected facts to each check.
 
-use corediscover_agent::config::ConsulImage;
+use corediscover_agent_config::ConsulImage;
 use corediscover_base::address::AddressSource;
 use corediscover_base::host_facts::{Listener, Protocol};
 use corediscover_base::key_ring::PlainText;

@@ -9,8 +9,8 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as
 use std::path::Path;
 
 use anyhow::Context as _;
+use corediscover_base::machine_token::MachineToken;
 use corediscover_base::secret::Secret;
-use corediscover_catalog::acl::MachineToken;
 
 use crate::agent_user;
 use crate::files::{MODE_PRIVATE, MODE_PUBLIC, remove_if_there};
@@ -95,7 +95,7 @@ fn replace_if_different(path: &Path, content: &str, mode: u32, group: Option<u32
 mod tests {
     use std::os::unix::fs::symlink;
 
-    use corediscover_catalog::acl::MachineToken::{Proxy, Reboot, Root, Template};
+    use corediscover_base::machine_token::MachineToken::{Proxy, Reboot, Root, Template};
     use rustix::fs::{CWD, Mode, mkfifoat};
 
     use super::read;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use corediscover_agent::config::PEERS_FILE;
+use corediscover_agent_config::PEERS_FILE;
 use corediscover_base::shell::quote;
 use corediscover_client::{Address, Client};
 use corediscover_doctor::model::cluster::Disagreement;

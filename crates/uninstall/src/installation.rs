@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use corediscover_agent::config::node_name::saved_name;
+use corediscover_agent_config::node_name::saved_name;
 use corediscover_host::hint::fault;
 use corediscover_host::runtime::block_on;
 use corediscover_host::{machine_id, program, unit_files};

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use clap::Parser as _;
-use corediscover_agent::config::Fragment;
+use corediscover_agent_config::Fragment;
 use corediscover_doctor::installation::AgentCommand;
 
 use super::access;

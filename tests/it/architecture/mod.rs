@@ -1,6 +1,7 @@
 //! Enforces architecture rules that Cargo cannot: pure modules do no I/O, certain libraries are used only in
-//! designated modules, modules form no cycles, and files stay small.
+//! designated modules, modules form no cycles, crates do not wait for each other needlessly, and files stay small.
 
+mod crate_graph;
 mod cycles;
 
 use std::fs;
@@ -77,7 +78,7 @@ const IMPURE: &[&str] = &[
 /// The agent's subsystems, each with the paths that name it. They may interact only through the agent's handle, `rpc`,
 /// their pure logic, and the code that starts them.
 const AGENT_PARTS: &[(&str, &[&str])] = &[
-    ("crates/agent/src/config", &["crate::config"]),
+    ("crates/agent-config", &["corediscover_agent_config::"]),
     ("crates/agent/src/membership", &["crate::membership"]),
     ("crates/agent/src/tasks/leader", &["crate::tasks::leader"]),
     ("crates/dns", &["corediscover_dns::"]),
@@ -207,21 +208,6 @@ fn forbidden_imports_are_reported_with_file_and_line() {
         violations(Path::new("crates/fleet/src/a.rs"), "use clap::Args;\n"),
         ["crates/fleet/src/a.rs:1: `clap::` may only be used in src/cli/"]
     );
-}
-
-#[test]
-fn the_command_line_does_not_use_the_paths_of_earlier_releases() {
-    let through_root = Regex::new("crate::([[:word:]]*)").unwrap();
-    for path in sources().iter().filter(|path| path.starts_with("src")) {
-        for import in through_root.captures_iter(&code_of(path)) {
-            assert!(
-                matches!(&import[1], "cli" | "fuzz"),
-                "{}: name the crate instead of `{}`",
-                path.display(),
-                &import[0]
-            );
-        }
-    }
 }
 
 #[test]

@@ -29,6 +29,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use corediscover_agent_config::Wan;
 use corediscover_agent_core::acl::PrimaryDatacenter;
 use corediscover_agent_core::federation::Failure;
 use corediscover_agent_core::federation::messages::{Call, Outcome, Reply};
@@ -49,7 +50,6 @@ use tokio::time::timeout;
 
 pub(crate) use self::services::serve_agent;
 use crate::AgentState;
-use crate::config::Wan;
 use crate::formation::cluster_node::{ClusterNode, RunningNode};
 use crate::role::Roles;
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use async_trait::async_trait;
+use corediscover_agent_config::{GOSSIP_BIRTH_FILE, GOSSIP_BIRTH_FORMAT};
 use corediscover_agent_core::codec::{RemoteError, decode, encode};
 use corediscover_agent_core::handle::Replica;
 use corediscover_base::names::ClusterId;
@@ -24,17 +25,12 @@ use corediscover_host::files::MODE_PRIVATE;
 use corediscover_host::hint::WithHint as _;
 use corediscover_host::platform::Platform;
 use corediscover_host::tasks::Spawner;
-use corediscover_host::versioned::Format;
 use corediscover_raft::rpc::{Answer, Channel, Handler, Hello, Identity, Method, Request};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::members::TAG_INCARNATION;
 
-/// File with this server's state in the gossip bootstrap protocol. It must survive a crash.
-pub const GOSSIP_BIRTH_FILE: &str = "gossip-birth.json";
-/// Format of [`GOSSIP_BIRTH_FILE`], which holds a [`BirthRecord`].
-pub const GOSSIP_BIRTH_FORMAT: Format = Format::new(1);
 /// Interval between timer events of the protocol.
 const TIMER_INTERVAL: Duration = Duration::from_millis(100);
 /// The timer interval after the cluster has formed. Longer, so that an idle machine can sleep.

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_agent_config::{PEERS_FILE, PEERS_FORMAT};
 use corediscover_agent_core::handle::ClusterKeys;
 use corediscover_base::names::ClusterId;
 use corediscover_base::version::{CONSUL_VERSION, REVISION};
@@ -22,16 +23,13 @@ use corediscover_gossip::{
 use corediscover_host::disk::Disk;
 use corediscover_host::files::{MODE_PRIVATE, read_if_there_on, write_atomic_on};
 use corediscover_host::platform::Platform;
-use corediscover_host::versioned::{Format, VersionedError};
+use corediscover_host::versioned::VersionedError;
 use corediscover_raft::rpc::ServerTls;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::PEERS_FILE;
 use crate::membership::Gossip;
 
-/// Format of [`PEERS_FILE`], which holds a list of addresses.
-pub const PEERS_FORMAT: Format = Format::new(1);
 /// Maximum number of addresses saved. One live member is enough to find all others.
 const PEERS_MAX: usize = 64;
 /// Delay after each save, per member. While a cluster of a thousand starts, nearly every membership change

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_agent_config::{Connect, Settings};
 use corediscover_agent_core::handle::{AgentHandle, ClusterKeys, Topic};
 use corediscover_base::secret::Secret;
 use corediscover_catalog::acl::{Access, Resource};
@@ -22,8 +23,6 @@ use corediscover_raft::rpc::{Encryption, Identity};
 use futures_util::future::BoxFuture;
 use rand::seq::IteratorRandom as _;
 use tokio::time::{Instant, sleep, sleep_until};
-
-use crate::config::{Connect, Settings};
 
 const RETRY_FIRST: Duration = Duration::from_millis(256);
 /// The maximum backoff, and the interval at which a client checks whether servers reject its certificate.

@@ -1,10 +1,9 @@
 //! Loads the agent's certificates for use by checks (`enable_agent_tls_for_checks`).
 
 use anyhow::Context as _;
+use corediscover_agent_config::{CheckTls, Settings};
 use corediscover_host::tls::{Authorities, Identity};
 use corediscover_local::checks::{AgentTls, Connectors};
-
-use crate::config::{CheckTls, Settings};
 
 /// Builds the TLS connectors for checks. They use the agent's certificates only if that is configured.
 ///

@@ -4,12 +4,11 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
+use corediscover_agent_config::Settings;
 use corediscover_base::names::is_dns_label;
 use corediscover_host::tls;
 use corediscover_host::tls::{Authorities, AutoTls, Identity, Requirements, SharedServerConfig};
 use rustls::ServerConfig;
-
-use crate::config::Settings;
 
 /// The API's ALPN protocol id.
 const PROTOCOL: &str = "http/1.1";

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use corediscover_agent_config::Settings;
 use corediscover_agent_core::acl::PolicyFile;
 use corediscover_agent_core::handle::{ClusterKeys, Keys};
 use corediscover_base::cluster_key::{ClusterKey, KeyId};
@@ -20,8 +21,6 @@ use corediscover_host::platform::Platform;
 use corediscover_host::versioned::Format;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
-
-use crate::config::Settings;
 
 /// Name of the keyring file.
 pub const KEY_RING_FILE: &str = "keyring.json";
@@ -266,6 +265,7 @@ mod tests {
     use std::path::Path;
     use std::sync::Arc;
 
+    use corediscover_agent_config::{EncryptFragment, Fragment, Settings};
     use corediscover_base::cluster_key::ClusterKey;
     use corediscover_base::key_ring::{KeyRing, PlainText};
     use corediscover_host::disk::HostDisk;
@@ -273,7 +273,6 @@ mod tests {
     use corediscover_host::platform::HostPlatform;
 
     use super::{KEY_RING_FILE, KeyStore, NextKey};
-    use crate::config::{EncryptFragment, Fragment, Settings};
 
     fn key(byte: u8) -> ClusterKey {
         ClusterKey::new(&[byte; 32]).unwrap()

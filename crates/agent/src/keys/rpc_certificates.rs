@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
+use corediscover_agent_config::{RpcTls, Settings};
 use corediscover_host::hint;
 use corediscover_host::tls::{self, Authorities, AutoTls, Identity, Trust};
 use corediscover_raft::rpc::{Certificates, Encryption, ServerTls};
 use rustls::pki_types::ServerName;
-
-use crate::config::{RpcTls, Settings};
 
 /// The result of reading the certificate files.
 #[derive(Default)]

@@ -102,7 +102,7 @@ pub struct BoundGossip {
 }
 
 impl BoundGossip {
-    /// Encrypts gossip as soon as there are keys. See [`crate::config::Encrypt::never_plain`] for `never_plain`.
+    /// Encrypts gossip as soon as there are keys. See [`corediscover_agent_config::Encrypt::never_plain`] for `never_plain`.
     #[must_use]
     pub fn secured(self, keys: ClusterKeys, platform: Arc<dyn Platform>, never_plain: bool) -> Self {
         Self { secured: GossipSecurity { keys, platform, never_plain }, ..self }

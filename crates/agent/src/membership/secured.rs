@@ -26,7 +26,7 @@ pub enum PeerIdentity {
 pub(super) struct GossipSecurity {
     pub(super) keys: ClusterKeys,
     pub(super) platform: Arc<dyn Platform>,
-    /// See [`crate::config::Encrypt::never_plain`].
+    /// See [`corediscover_agent_config::Encrypt::never_plain`].
     pub(super) never_plain: bool,
 }
 

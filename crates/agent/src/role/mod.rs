@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use corediscover_agent_config::Settings;
 use corediscover_agent_core::handle::{Consensus, Replica, Topic};
 use corediscover_base::names::ClusterId;
 use corediscover_catalog::state::Nomination;
@@ -42,7 +43,6 @@ use self::standing::StandingClient;
 #[cfg(test)]
 pub(super) use self::switch::BROKE_OFF;
 use self::switch::{Recovery, Switch};
-use crate::config::Settings;
 use crate::membership::Gossip;
 
 /// How often a server that has no contact with a leader checks whether the cluster still lists it as a server.

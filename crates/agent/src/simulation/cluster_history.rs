@@ -131,7 +131,8 @@ impl ClusterHistory {
     /// with the entries committed up to its initial server's snapshot, followed by that server's log,
     /// committed or not.
     pub(super) fn succeeded(&self, parent: usize, founded: Founded) -> Self {
-        let Founded { founder, catalog: first, last, from, tail } = founded;
+        let first = first_catalog(&founded).clone();
+        let Founded { founder, last, from, tail, .. } = founded;
         let mut entries: BTreeMap<_, _> =
             self.entries.range(..=from).map(|(at, one)| (*at, one.clone())).collect();
         let mut catalogs: BTreeMap<_, _> =
@@ -220,4 +221,9 @@ fn value_of(catalog: &Catalog, key: &str) -> Option<Bytes> {
         KvRows::Entries(entries) => entries.first().map(|entry| entry.value.clone()),
         KvRows::Keys(_) => None,
     }
+}
+
+/// The catalog that a successor cluster starts with.
+pub(super) fn first_catalog(founded: &Founded) -> &Catalog {
+    founded.catalog.downcast_ref().expect("Raft records a catalog")
 }

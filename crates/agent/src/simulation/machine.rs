@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_agent_config::{EncryptFragment, Fragment, GOSSIP_BIRTH_FILE, GivenKey, Settings};
 use corediscover_agent_core::handle::{ClusterKeys, Consensus, Replica};
 use corediscover_base::cluster_key::ClusterKey;
 use corediscover_base::key_ring::RingState;
@@ -24,11 +25,10 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::{EncryptFragment, Fragment, GivenKey, Settings};
+use crate::Birth;
 use crate::federation::WanFederation;
 use crate::formation::cluster_node::{ClusterNode, RunningNode};
 use crate::role::{Part, Roles};
-use crate::{Birth, GOSSIP_BIRTH_FILE};
 
 const PORT_GOSSIP: u16 = 8301;
 /// The data directory.

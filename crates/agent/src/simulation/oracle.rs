@@ -124,7 +124,8 @@ impl Oracle {
     /// Records a successor. It must start with all the data of its initial server, and with every committed
     /// entry that any reachable server had.
     fn found(&mut self, founded: Founded) {
-        let predecessor = founded.catalog.servers().predecessors.last().cloned();
+        let predecessor =
+            super::cluster_history::first_catalog(&founded).servers().predecessors.last().cloned();
         let predecessor = predecessor.expect("a predecessor");
         let parent = self.history_of(Some(&predecessor));
         let history = self.histories[parent].succeeded(parent, founded);

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use corediscover_agent_config::Settings;
 use corediscover_agent_core::acl::{TokenKind, persist_tokens};
 use corediscover_base::names::is_uuid;
 use corediscover_base::secret::Secret;
@@ -17,8 +18,6 @@ use corediscover_host::hint::{WithHint as _, advise_if_none, fault};
 use corediscover_host::versioned::Format;
 use corediscover_local::local::import_from_consul;
 use serde::{Deserialize, Serialize};
-
-use crate::config::Settings;
 
 /// The subdirectory with our services and checks.
 const OWN_DIRECTORY: &str = "corediscover";

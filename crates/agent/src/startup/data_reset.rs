@@ -8,15 +8,14 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
+use corediscover_agent_config::{PEERS_FILE, PEERS_FORMAT, PROTECTION_FILE};
 use corediscover_election::INCARNATION_FILE;
 use corediscover_host::disk::HostDisk;
 use corediscover_host::files::{MODE_PRIVATE, create_private_folder, lock, sync_folder, write_atomic};
 use corediscover_host::hint::fault;
 use corediscover_local::local::{CHECKS_DIR, SERVICES_DIR};
 
-use crate::config::{PEERS_FILE, PROTECTION_FILE};
 use crate::data_dir::LOCK_FILE;
-use crate::formation::members::PEERS_FORMAT;
 use crate::keys::key_store::{KEY_RING_FILE, NextKey};
 use crate::startup::consul_data::{KEPT_BY_RESET, registrations_dir};
 

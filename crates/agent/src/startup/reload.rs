@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
+use corediscover_agent_config::Source;
 use corediscover_agent_core::handle::ReloadRequest;
 use corediscover_agent_core::protection::{Inspector, LoadedFiles};
 use corediscover_host::{hint, runtime};
@@ -16,10 +17,8 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::assembly;
-use crate::config::Source;
 use crate::keys::https::Https;
 use crate::keys::{check_certificates, rpc_certificates};
-use crate::protection::tls_files;
 use crate::watches::{self, Watches};
 
 /// Capacity of the reload queue. Further requests are rejected at once.
@@ -87,7 +86,7 @@ async fn reload(source: &Arc<Source>, parts: &Parts) -> anyhow::Result<()> {
         let certificates = rpc_certificates::read(&settings, &automatic)?;
         let of_checks = check_certificates::read(&settings)?;
         let watches = watches::prepare(&settings.watches)?;
-        let loaded = LoadedFiles::read(&tls_files(&settings));
+        let loaded = LoadedFiles::read(&settings.tls_files());
         anyhow::Ok((settings, definitions, (tls, certificates, of_checks, loaded), watches))
     });
     let (settings, (services, checks), (tls, certificates, of_checks, loaded), prepared) =
@@ -121,6 +120,7 @@ mod tests {
     use std::sync::Arc;
 
     use arc_swap::ArcSwap;
+    use corediscover_agent_config::{Fragment, Settings, Source, read_paths};
     use corediscover_agent_core::handle::{Local as _, ReloadRequest};
     use corediscover_host::files::{MODE_PRIVATE, write_atomic};
     use corediscover_host::hint::advise_if_none;
@@ -130,7 +130,6 @@ mod tests {
     use tokio_util::sync::CancellationToken;
 
     use super::{Inspector, Parts, channel, run};
-    use crate::config::{Fragment, Settings, Source, read_paths};
     use crate::keys::check_certificates;
     use crate::startup::assembly::local_settings;
 

@@ -7,12 +7,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corediscover_agent_config::node_name::{NODE_NAME_FILE, OWNER_FILE, own_machine_id};
 use corediscover_agent_core::handle::{Replica, Topic};
 use corediscover_host::bounded;
 use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 use corediscover_host::runtime::spawn_blocking;
-
-use crate::config::node_name::{NODE_NAME_FILE, OWNER_FILE, own_machine_id};
 
 /// The delay after a failed write, for example on a full disk.
 const RETRY_INTERVAL: Duration = Duration::from_mins(1);

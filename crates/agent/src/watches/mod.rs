@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use corediscover_agent_config::{WatchDefinition, WatchHandler};
 use corediscover_catalog::watch::{Answer, Change, Follower};
 use corediscover_host::handler;
 use corediscover_host::hint::causes;
@@ -18,7 +19,6 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 pub use self::post::Post;
-use crate::config::{WatchDefinition, WatchHandler};
 
 /// The environment variable that passes the index of a change to a handler.
 pub const INDEX_VARIABLE: &str = "CONSUL_INDEX";

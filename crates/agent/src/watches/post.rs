@@ -1,6 +1,7 @@
 //! The HTTP handler for watches, which sends each change to a URL.
 
 use anyhow::{Context as _, bail};
+use corediscover_agent_config::PostSettings;
 use corediscover_catalog::watch::Change;
 use corediscover_host::tls::Trust;
 use corediscover_host::{names, tls};
@@ -8,7 +9,6 @@ use reqwest::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Client, Method, Response, Url};
 
 use super::input;
-use crate::config::PostSettings;
 
 /// The header with the index of a change.
 const INDEX: HeaderName = HeaderName::from_static("x-consul-index");

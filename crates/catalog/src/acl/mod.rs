@@ -6,7 +6,6 @@
 pub mod audit;
 mod enforcement;
 pub mod jwt;
-mod machine_token;
 mod permissions;
 pub mod rules;
 mod security;
@@ -16,8 +15,9 @@ pub mod templates;
 use corediscover_base::secret::SecretHash;
 use serde::{Deserialize, Serialize};
 
+pub use corediscover_base::machine_token::MachineToken;
+
 pub use self::enforcement::{Announcement, Enforcement, Level, TAG_ACL_POLICY};
-pub use self::machine_token::MachineToken;
 pub(crate) use self::permissions::of_resource;
 pub use self::permissions::{DefaultPolicy, Kind, Permissions, Rules};
 pub use self::security::{SECURITY_PATH, SecurityMode, SecurityStatus, TAG_SECURE, discovery_rules};

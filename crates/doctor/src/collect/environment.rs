@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use corediscover_agent::config::ConsulImage;
+use corediscover_agent_config::ConsulImage;
 use corediscover_catalog::schedule::STATE_DIRECTORY;
 use corediscover_provision::model::units::{AGENT, REGISTRATOR};
 

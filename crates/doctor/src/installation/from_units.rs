@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use corediscover_agent::config::Settings as AgentSettings;
+use corediscover_agent_config::Settings as AgentSettings;
 use corediscover_base::count::counted;
 use corediscover_base::names::MachineId;
 use corediscover_host::hint::causes;

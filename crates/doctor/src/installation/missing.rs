@@ -3,8 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use corediscover_agent::config::PEERS_FILE;
-use corediscover_agent::{GOSSIP_BIRTH_FILE, GOSSIP_BIRTH_FORMAT, PEERS_FORMAT};
+use corediscover_agent_config::{GOSSIP_BIRTH_FILE, GOSSIP_BIRTH_FORMAT, PEERS_FILE, PEERS_FORMAT};
 use corediscover_bootstrap::remembered;
 use corediscover_election::BirthRecord;
 use corediscover_host::files::read_if_there;

@@ -10,8 +10,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use corediscover_agent::config::{HttpAddress, Settings as AgentSettings};
-use corediscover_agent::protection::tls_files;
+use corediscover_agent_config::{HttpAddress, Settings as AgentSettings};
 use corediscover_base::address::AddressSource;
 use corediscover_base::host_facts::Protocol;
 use corediscover_base::names::MachineId;
@@ -177,7 +176,7 @@ impl Installation {
         self.domain.clone_from(&agent.domain);
         self.dns.clone_from(&agent.dns);
         self.dns_port = agent.ports.dns;
-        self.tls_files = tls_files(agent);
+        self.tls_files = agent.tls_files();
         self.is_server = agent.server;
         self.bind = agent.bind;
         self.server_port = agent.ports.server;

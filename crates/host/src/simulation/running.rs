@@ -2,17 +2,18 @@
 //!
 //! Agents access it through their `host::site` (see `platform.rs`), and Raft through its runtime.
 
+use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
 use corediscover_base::names::ClusterId;
-use corediscover_catalog::state::Catalog;
 use futures_util::FutureExt as _;
 use histories::chance::Chance;
 use tokio::task::AbortHandle;
@@ -42,8 +43,8 @@ pub struct Applied {
 pub struct Founded {
     /// The Raft id of the successor's initial server.
     pub founder: u64,
-    /// The catalog that the successor starts with.
-    pub catalog: Catalog,
+    /// The catalog that the successor starts with. Its type is erased, because this crate does not depend on `catalog`.
+    pub catalog: Arc<dyn Any + Send + Sync>,
     /// Index of the last entry in the initial server's log.
     pub last: u64,
     /// Index of the initial server's last snapshot, which only contains committed entries.

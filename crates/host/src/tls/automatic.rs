@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
+use corediscover_base::cluster_ca::is_agent_uri;
 use corediscover_base::secret::Secret;
-use corediscover_catalog::state::tables::cluster_ca::is_agent_uri;
 use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
 use rustls::pki_types::pem::PemObject as _;
@@ -74,7 +74,7 @@ impl ResolvesServerCert for AutoTls {
 mod tests {
     use std::time::Duration;
 
-    use corediscover_catalog::state::tables::cluster_ca::{ClusterCa, SigningRequest, Subject};
+    use corediscover_base::cluster_ca::{ClusterCa, SigningRequest, Subject};
 
     use super::super::cluster_ca::{new_key, new_root, sign};
     use super::*;

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
-use corediscover_base::secret::Secret;
-use corediscover_catalog::state::tables::cluster_ca::{
+use corediscover_base::cluster_ca::{
     CaRoot, ClusterCa, Intermediate, SignedCertificate, SigningRequest, Subject,
 };
+use corediscover_base::secret::Secret;
 use rcgen::{
     BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
     PKCS_ECDSA_P256_SHA256, PublicKeyData as _, SanType, SubjectPublicKeyInfo,

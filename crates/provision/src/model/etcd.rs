@@ -5,8 +5,10 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
+use corediscover_base::domain::is_domain_name;
+
 pub use super::endpoint::{Endpoint, MachineFile, Tls, TlsFiles};
-use super::spec::{Servers, SpecError, is_domain_name};
+use super::spec::{Servers, SpecError};
 
 /// Endpoint of the machine's own etcd.
 pub const ETCD_LOCAL: &str = "http://127.0.0.1:2379";

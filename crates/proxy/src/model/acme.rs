@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::fmt::{self, Write as _};
 use std::sync::Arc;
 
+use corediscover_base::domain::Domain;
 use corediscover_catalog::acme::{Acme, CHALLENGE_PATH, HostName, PROBE_TOKEN, ProxyFlags};
 use corediscover_catalog::applications::Applications;
 use corediscover_catalog::state::Catalog;
-use corediscover_provision::model::spec::Domain;
 
 use super::Settings;
 use super::applications::with_placeholders;

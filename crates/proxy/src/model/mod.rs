@@ -37,7 +37,7 @@ mod weights;
 
 use std::net::{IpAddr, SocketAddr};
 
-use corediscover_provision::model::spec::Domain;
+use corediscover_base::domain::Domain;
 
 pub(crate) use self::acme::{AcmeRules, PENDING, SECURED};
 pub use self::acme::{certificate_names, check_flags};

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use corediscover_base::domain::Domain;
 use corediscover_base::duration;
 use corediscover_catalog::limits::LimitError;
 use corediscover_catalog::state::{CONSUL_SERVICE, Catalog};
-use corediscover_provision::model::spec::Domain;
 use serde::Serialize;
 
 use super::groups::{Kind, Services};

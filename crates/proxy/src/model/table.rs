@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use corediscover_provision::model::spec::Domain;
+use corediscover_base::domain::Domain;
 use corediscover_registration::application::{KEEP_CLIENT, REPLACE_FORWARDED};
 
 use super::access::{AddressList, ServiceAccess};

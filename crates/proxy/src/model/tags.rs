@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use corediscover_provision::model::spec::Domain;
+use corediscover_base::domain::Domain;
 use corediscover_registration::application::route_timeout;
 
 use super::access::AddressList;

@@ -139,7 +139,7 @@ impl FinalState {
         };
         let founded = corediscover_host::simulation::running::Founded {
             founder: id,
-            catalog: successor.clone(),
+            catalog: std::sync::Arc::new(Catalog::clone(successor)),
             last: self.id.index,
             from: *from,
             tail: tail.iter().map(entry).collect(),

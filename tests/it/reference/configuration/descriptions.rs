@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use corediscover_agent::config::KEYS;
+use corediscover_agent_config::KEYS;
 use corediscover_base::configuration::table::Support;
 use serde::Deserialize;
 use serde_json::Value;
@@ -68,7 +68,7 @@ pub(super) struct IgnoredKeys {
 
 impl Descriptions {
     pub(super) fn load() -> Self {
-        serde_saphyr::from_str(include_str!("../../../../crates/agent/src/config/keys.yaml")).unwrap()
+        serde_saphyr::from_str(include_str!("../../../../crates/agent-config/src/keys.yaml")).unwrap()
     }
 
     pub(super) fn page(&self) -> String {

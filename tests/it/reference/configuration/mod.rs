@@ -3,7 +3,7 @@
 mod descriptions;
 mod values;
 
-use corediscover_agent::config::{Dialect, Fragment, KEYS, Settings, parse_file};
+use corediscover_agent_config::{Dialect, Fragment, KEYS, Settings, parse_file};
 use corediscover_base::configuration::table::Support;
 use corediscover_catalog::api::check_definition::CHECK;
 use corediscover_catalog::api::service_definition::SERVICE;

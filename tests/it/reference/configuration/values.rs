@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use corediscover_agent::config::{Definition, Settings};
+use corediscover_agent_config::{Definition, Settings};
 use corediscover_catalog::sync::{CheckRegistration, ServiceRegistration};
 use corediscover_http::Limits;
 use serde_json::{Value, json};

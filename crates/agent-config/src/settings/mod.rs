@@ -3,6 +3,7 @@
 mod protection;
 mod reloadable;
 mod servers;
+mod tls_files;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -17,18 +18,17 @@ use corediscover_catalog::sync::servers::Mode;
 use corediscover_host::hint::{WithHint as _, advise, fault};
 use corediscover_host::log::Outputs;
 
-pub use self::protection::{PROTECTION_FILE, remember_acls, remember_protection};
+pub use self::protection::{PROTECTION_FILE, remember_protection};
 use self::servers::{bootstrap_settings, is_named, replace_after, replace_mode};
-use crate::config::addresses::Addresses;
-use crate::config::fragment::Fragment;
-use crate::config::machine::{HttpAddress, ip};
-use crate::config::node_name::default_name;
-use crate::config::tls::{Tls, TlsContext};
-use crate::config::wan::Wan;
-use crate::config::{Acl, CheckPolicy, Connect, Definition, Encrypt, HttpRules, WatchDefinition};
+use crate::addresses::Addresses;
+use crate::data_files::PEERS_FILE;
+use crate::fragment::Fragment;
+use crate::machine::{HttpAddress, ip};
+use crate::node_name::default_name;
+use crate::tls::{Tls, TlsContext};
+use crate::wan::Wan;
+use crate::{Acl, CheckPolicy, Connect, Definition, Encrypt, HttpRules, WatchDefinition};
 
-/// File with the addresses of members, so that an agent can rejoin its cluster after a restart.
-pub const PEERS_FILE: &str = "peers.json";
 /// Consul's default ports.
 const PORT_DNS: u16 = 8600;
 const PORT_HTTP: u16 = 8500;
@@ -231,8 +231,6 @@ pub struct Settings {
     pub watches: Vec<WatchDefinition>,
     /// Warnings for the operator.
     pub warnings: Vec<String>,
-    /// Security keys that are ignored because this machine was upgraded from release 0.1.
-    pub ignored_protection: Vec<&'static str>,
 }
 
 impl Settings {
@@ -241,7 +239,7 @@ impl Settings {
     /// # Errors
     /// Fails if a setting is invalid. Errors use Consul's wording and add a hint.
     pub fn check(mut fragment: Fragment, hostname: &str) -> anyhow::Result<Self> {
-        crate::config::secure::check(&fragment)?;
+        crate::secure::check(&fragment)?;
         let dev = fragment.dev.unwrap_or(false);
         let mut warnings = std::mem::take(&mut fragment.warnings);
         let data_dir = resolve_data_dir(fragment.data_dir.take(), dev)?;
@@ -259,8 +257,7 @@ impl Settings {
         // With `-server-at` all machines have the same flags, so clients must ignore `-bootstrap-expect`.
         let expect = fragment.bootstrap_expect.filter(|_| named != Some(false));
         let (bootstrap, expect) = bootstrap_settings(fragment.bootstrap, expect, server, dev, &mut warnings)?;
-        let ignored_protection = protection::ignored(&fragment.protection, data_dir.as_deref());
-        let connect = fragment.connect.check(dev, !server && ignored_protection.is_empty(), &mut warnings);
+        let connect = fragment.connect.check(dev, !server, &mut warnings);
         if fragment.node_meta.len() > NODE_META_PAIRS_MAX {
             bail!("node_meta cannot contain more than {NODE_META_PAIRS_MAX} key/value pairs");
         }
@@ -338,7 +335,6 @@ impl Settings {
             checks: fragment.checks,
             watches: fragment.watches,
             warnings,
-            ignored_protection,
         })
     }
 }

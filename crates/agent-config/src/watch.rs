@@ -159,7 +159,7 @@ mod tests {
     use corediscover_host::handler::Line;
 
     use super::{PostSettings, WatchHandler};
-    use crate::config::{Dialect, parse_file};
+    use crate::{Dialect, parse_file};
 
     #[test]
     fn watches_are_read_from_json_and_hcl() {

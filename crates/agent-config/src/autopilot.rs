@@ -92,7 +92,7 @@ fn count(key: &str, number: Option<i64>, default: u64) -> anyhow::Result<u64> {
 mod tests {
     use corediscover_catalog::state::Autopilot;
 
-    use crate::config::{Dialect, parse_file};
+    use crate::{Dialect, parse_file};
 
     #[test]
     fn autopilot_keys_are_parsed_merged_and_validated() {

@@ -152,7 +152,7 @@ mod tests {
     use corediscover_host::files::write_atomic;
 
     use super::Encrypt;
-    use crate::config::{Dialect, Fragment, Settings, parse_file};
+    use crate::{Dialect, Fragment, Settings, parse_file};
 
     const KEY: &str = "AAECAwQFBgcICQoLDA0ODw==";
 

@@ -4,7 +4,7 @@ use anyhow::Context as _;
 use corediscover_catalog::health::OUTPUT_BYTES_MAX;
 use corediscover_host::hint::fault;
 
-use crate::config::fragment::Fragment;
+use crate::fragment::Fragment;
 
 /// Agent-wide check settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,7 +52,7 @@ impl CheckPolicy {
 #[cfg(test)]
 mod tests {
     use super::CheckPolicy;
-    use crate::config::{Dialect, Fragment, Settings, parse_file};
+    use crate::{Dialect, Fragment, Settings, parse_file};
 
     fn policy(text: &str) -> Result<CheckPolicy, String> {
         let flags = Fragment { dev: Some(true), ..Fragment::default() };

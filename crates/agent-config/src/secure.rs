@@ -3,7 +3,7 @@
 use corediscover_catalog::acl::DownPolicy;
 use corediscover_host::hint::fault;
 
-use crate::config::Fragment;
+use crate::Fragment;
 
 /// Checks the merged configuration. The cluster key is checked later, because it may come from the data directory
 /// or from etcd.

@@ -6,20 +6,11 @@ use std::time::Duration;
 
 use corediscover_base::configuration::item::{Converted, Item};
 
-use crate::config::wan::WanFragment;
-use crate::config::{
+use crate::wan::WanFragment;
+use crate::{
     AclFragment, AutopilotFragment, ConnectFragment, Definition, EncryptFragment, HttpFragment, LogFragment,
     TelemetryFragment, TlsFragment, WatchDefinition,
 };
-
-/// A security key in the configuration that release 0.1 ignored.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Protection {
-    /// Whether its value enables the security feature.
-    pub asks: bool,
-    /// The file and line that set the key.
-    pub place: String,
-}
 
 /// The settings from one source. Field names are Consul's configuration keys.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -84,8 +75,6 @@ pub struct Fragment {
     pub soa_retry: Option<i64>,
     pub soa_expire: Option<i64>,
     pub soa_min_ttl: Option<i64>,
-    /// Security keys that release 0.1 ignored.
-    pub protection: BTreeMap<&'static str, Protection>,
     pub encrypt: EncryptFragment,
     pub tls: TlsFragment,
     pub connect: ConnectFragment,
@@ -148,7 +137,6 @@ impl Fragment {
         self.node_meta.extend(later.node_meta);
         self.tagged_addresses.extend(later.tagged_addresses);
         self.dns_service_ttl.extend(later.dns_service_ttl);
-        self.protection.extend(later.protection);
         self.server_at.extend(later.server_at);
         self.retry_join.extend(later.retry_join);
         self.recursors.extend(later.recursors);

@@ -9,7 +9,7 @@ use corediscover_host::hint::fault;
 use corediscover_host::tls::cipher_suite;
 use rustls::CipherSuite;
 
-use crate::config::Connect;
+use crate::Connect;
 
 /// The settings for one kind of connection.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -343,7 +343,7 @@ fn newest_only(min_version: Option<&str>) -> anyhow::Result<bool> {
 #[cfg(test)]
 mod tests {
     use super::{CheckTls, RpcTls, Tls};
-    use crate::config::{Dialect, Fragment, Settings, parse_file};
+    use crate::{Dialect, Fragment, Settings, parse_file};
 
     fn tls(dialect: Dialect, text: &str) -> Result<Settings, String> {
         let flags = Fragment { dev: Some(true), port_https: Some(8501), ..Fragment::default() };

@@ -7,8 +7,8 @@ use corediscover_agent_core::join_address::join_warning;
 use corediscover_base::address::{AddressSource, template};
 use corediscover_host::hint::{causes, fault};
 
-use crate::config::fragment::Fragment;
-use crate::config::machine::{HttpAddress, Machine};
+use crate::fragment::Fragment;
+use crate::machine::{HttpAddress, Machine};
 
 /// The agent's listen and advertise addresses.
 pub(super) struct Addresses {
@@ -73,7 +73,7 @@ impl Addresses {
 impl Fragment {
     /// Replaces each address that cannot be detected on this machine with a placeholder and a warning, so that a
     /// configuration can be validated on a machine that will not run it. Invalid values are kept, for
-    /// [`Settings::check`](crate::config::Settings::check) to reject.
+    /// [`Settings::check`](crate::Settings::check) to reject.
     ///
     /// # Errors
     /// If this machine's addresses cannot be read.

@@ -6,9 +6,9 @@ use anyhow::{Context as _, bail};
 use corediscover_base::installation::TEMPLATES_FOLDER;
 use corediscover_host::files;
 
-use crate::config::dialect::Dialect;
-use crate::config::file::parse_file;
-use crate::config::fragment::Fragment;
+use crate::dialect::Dialect;
+use crate::file::parse_file;
+use crate::fragment::Fragment;
 
 /// Largest configuration file in bytes; guards against a wrong path, such as a log or a device.
 const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;

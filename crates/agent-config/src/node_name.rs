@@ -9,9 +9,9 @@ use corediscover_host::{bounded, machine_id};
 
 /// The file in the data directory with the name under which the node was last registered. It is one line of plain
 /// text, so that scripts can read it.
-pub(crate) const NODE_NAME_FILE: &str = "node-name";
+pub const NODE_NAME_FILE: &str = "node-name";
 /// The file with the machine-id of the machine that has saved the name, if it has one.
-pub(crate) const OWNER_FILE: &str = "node-name-owner";
+pub const OWNER_FILE: &str = "node-name-owner";
 
 /// The name of a node whose configuration has none: the saved name, or else the host name.
 pub(super) fn default_name(
@@ -29,7 +29,7 @@ pub(super) fn default_name(
     Ok(saved)
 }
 
-pub(crate) fn own_machine_id() -> Option<String> {
+pub fn own_machine_id() -> Option<String> {
     machine_id::read(Path::new(machine_id::MACHINE_ID_FILE)).ok().map(|id| id.to_string())
 }
 

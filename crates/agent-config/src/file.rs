@@ -1,4 +1,4 @@
-//! Parses a configuration file into a [`Fragment`]. [`crate::config::keys`] lists how each key is handled.
+//! Parses a configuration file into a [`Fragment`]. [`crate::keys`] lists how each key is handled.
 
 use std::path::PathBuf;
 
@@ -6,11 +6,11 @@ use anyhow::bail;
 use corediscover_base::configuration::item::{Converted, Item};
 use corediscover_base::configuration::table::Support;
 
-use crate::config::definition::{self, Definition};
-use crate::config::dialect::Dialect;
-use crate::config::fragment::{Fragment, Protection};
-use crate::config::keys::{self, Row};
-use crate::config::watch::WatchDefinition;
+use crate::definition::{self, Definition};
+use crate::dialect::Dialect;
+use crate::fragment::Fragment;
+use crate::keys::{self, Row};
+use crate::watch::WatchDefinition;
 
 /// Unsupported keys that warrant a warning when set to `false`. With `allow_stale = false`, Consul sends
 /// every DNS query to the leader. With `disable_kv_key_validation = false`, it rejects keys such as `a/../b`.
@@ -81,9 +81,6 @@ impl Reader<'_> {
         match support {
             Support::Works => match self.fragment.read(name, item) {
                 Ok(true) if name == "encrypt" => self.fragment.encrypt.stands_at(self.file, item.line()),
-                Ok(true) if name == "auto_encrypt.tls" => {
-                    self.protects(name, self.fragment.connect.tls == Some(true), item);
-                }
                 Ok(true) => {}
                 Ok(false) => self.setting(name, item),
                 Err(wrong) => self.error(item, &format!("{name}: {wrong}")),
@@ -97,11 +94,6 @@ impl Reader<'_> {
                 self.error(item, &format!("{name} is not supported: {reason}"));
             }
         }
-    }
-
-    fn protects(&mut self, name: &'static str, asks: bool, item: Item<'_>) {
-        let place = format!("{} line {}", self.file, item.line());
-        self.fragment.protection.insert(name, Protection { asks, place });
     }
 
     fn error(&mut self, item: Item<'_>, text: &str) {

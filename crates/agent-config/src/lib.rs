@@ -3,7 +3,7 @@
 //! There are three stages: one [`Fragment`] per source (flags, files), one merged fragment, and the validated
 //! [`Settings`], which the rest of the program uses. A group of related keys has its own file, such as `log.rs`.
 //!
-//! This is not a crate of its own, because the public method [`Settings::preflight`] runs steps of the agent's start.
+//! The configuration is a separate crate, so that `doctor` can read it without waiting for the agent to compile.
 //!
 //! # Adding a configuration key
 //!
@@ -15,6 +15,7 @@ mod addresses;
 mod autopilot;
 mod check_policy;
 mod connect;
+mod data_files;
 mod definition;
 mod dialect;
 mod encrypt;
@@ -43,6 +44,7 @@ pub use self::acl::{Acl, AclFragment};
 pub use self::autopilot::AutopilotFragment;
 pub use self::check_policy::CheckPolicy;
 pub use self::connect::{Connect, ConnectFragment};
+pub use self::data_files::{GOSSIP_BIRTH_FILE, GOSSIP_BIRTH_FORMAT, PEERS_FILE, PEERS_FORMAT};
 pub use self::definition::Definition;
 pub use self::dialect::Dialect;
 pub use self::encrypt::{Encrypt, EncryptFragment, GivenKey};
@@ -55,8 +57,7 @@ pub use self::log::LogFragment;
 pub use self::machine::HttpAddress;
 pub use self::paths::read_paths;
 pub use self::settings::{
-    DnsTtl, MissingDataDir, PEERS_FILE, PROTECTION_FILE, Ports, Settings, Soa, remember_acls,
-    remember_protection,
+    DnsTtl, MissingDataDir, PROTECTION_FILE, Ports, Settings, Soa, remember_protection,
 };
 pub use self::source::Source;
 pub use self::telemetry::TelemetryFragment;

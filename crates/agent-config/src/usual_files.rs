@@ -4,7 +4,7 @@
 use corediscover_base::configuration::table::Support;
 use corediscover_host::files::{MODE_PRIVATE, write_atomic};
 
-use crate::config::{Dialect, Fragment, KEYS, Settings, parse_file, remember_acls, remember_protection};
+use crate::{Dialect, Fragment, KEYS, Settings, parse_file, remember_protection};
 
 /// The file from the distribution packages, edited to configure a server.
 const PACKAGE: &str = r#"
@@ -172,47 +172,32 @@ fn service_check_and_watch_files_produce_no_warnings() {
 }
 
 #[test]
-fn agent_upgraded_from_0_1_ignores_acls_until_they_are_bootstrapped() {
-    let dir = tempfile::tempdir().unwrap();
-    let fragment = parse_file("a", Dialect::Json, r#"{"acl": {"enabled": true}, "bind_addr": "127.0.0.1"}"#);
-    let data_dir = Some(dir.path().to_owned());
-    let fragment = fragment.unwrap().merge(Fragment { data_dir, ..Fragment::default() });
-    let settings = Settings::check(fragment, "host").unwrap();
-    assert!(!settings.waits_for_acls(), "a new machine");
-    for file in ["peers.json", "incarnation"] {
-        assert!(!settings.waits_for_acls(), "without {file}");
-        write_atomic(&dir.path().join(file), b"", MODE_PRIVATE).unwrap();
-    }
-    for _ in 0..2 {
-        assert!(settings.waits_for_acls());
-        remember_protection(&settings, true);
-    }
-    remember_acls(&settings);
-    assert!(!settings.waits_for_acls());
-}
+fn security_settings_that_were_ignored_since_release_0_1_prevent_a_start() {
+    for (block, key) in [("acl", "enabled"), ("auto_encrypt", "tls")] {
+        let dir = tempfile::tempdir().unwrap();
+        let settings = |is_on: bool| {
+            let text = format!(r#"{{"{block}": {{"{key}": {is_on}}}, "bind_addr": "127.0.0.1"}}"#);
+            let data_dir = Some(dir.path().to_owned());
+            let fragment = parse_file("a", Dialect::Json, &text).unwrap();
+            Settings::check(fragment.merge(Fragment { data_dir, ..Fragment::default() }), "host").unwrap()
+        };
+        let write = |file: &str, text: &str| {
+            write_atomic(&dir.path().join(file), text.as_bytes(), MODE_PRIVATE).unwrap();
+        };
+        let (open, secured) = (settings(false), settings(true));
+        for file in ["peers.json", "incarnation"] {
+            assert!(secured.refuse_ignored_protection().is_ok(), "without {file}");
+            write(file, "");
+        }
+        let error = secured.refuse_ignored_protection().unwrap_err();
+        assert!(format!("{error:#}").contains(&format!("sets {block}.{key}, which")), "{error:#}");
+        write("protection", "ignored\n");
+        assert!(secured.refuse_ignored_protection().is_err(), "release 0.5 has ignored it too");
 
-#[test]
-fn data_directory_from_0_1_ignores_auto_encrypt_until_it_has_started_without_it() {
-    let dir = tempfile::tempdir().unwrap();
-    let data_dir = dir.path().to_owned();
-    let settings = |asks: bool| {
-        let text = format!(r#"{{"auto_encrypt": {{"tls": {asks}}}, "bind_addr": "127.0.0.1"}}"#);
-        let data_dir = Some(data_dir.clone());
-        let fragment = parse_file("a", Dialect::Json, &text).unwrap();
-        Settings::check(fragment.merge(Fragment { data_dir, ..Fragment::default() }), "host")
-    };
-    assert!(settings(true).unwrap().connect.requests_certificate, "a new machine");
-    for file in ["peers.json", "incarnation"] {
-        write_atomic(&data_dir.join(file), b"", MODE_PRIVATE).unwrap();
+        open.refuse_ignored_protection().unwrap();
+        remember_protection(&open);
+        secured.refuse_ignored_protection().unwrap();
     }
-    for _ in 0..2 {
-        let old = settings(true).unwrap();
-        assert_eq!(old.ignored_protection, ["auto_encrypt.tls"]);
-        assert!(!old.connect.requests_certificate);
-        remember_protection(&old, false);
-    }
-    remember_protection(&settings(false).unwrap(), false);
-    assert!(settings(true).unwrap().connect.requests_certificate);
 }
 
 #[test]

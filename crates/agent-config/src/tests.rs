@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use corediscover_host::files::{MODE_PUBLIC, write_atomic};
 
-use crate::config::{Dialect, Fragment, HttpAddress, PEERS_FILE, Settings, parse_file, read_paths};
+use crate::{Dialect, Fragment, HttpAddress, PEERS_FILE, Settings, parse_file, read_paths};
 
 fn valid() -> Fragment {
     Fragment {

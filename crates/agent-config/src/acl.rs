@@ -186,7 +186,7 @@ mod tests {
     use corediscover_base::secret::Secret;
     use corediscover_catalog::acl::{self, DefaultPolicy, DownPolicy, Tokens};
 
-    use crate::config::{Dialect, Fragment, Settings, parse_file};
+    use crate::{Dialect, Fragment, Settings, parse_file};
 
     fn acl(dialect: Dialect, text: &str) -> Result<super::Acl, String> {
         let flags = Fragment { dev: Some(true), ..Fragment::default() };

@@ -3,7 +3,7 @@
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::config::Settings;
+use crate::Settings;
 
 type Read = Box<dyn Fn() -> anyhow::Result<Settings> + Send + Sync>;
 type OnReload = Box<dyn Fn(&Settings) + Send + Sync>;

@@ -10,7 +10,7 @@ use corediscover_base::names::Datacenter;
 use corediscover_catalog::federation::PORT;
 use corediscover_host::hint::{advise, causes};
 
-use crate::config::machine::{advertise_address, bind_address};
+use crate::machine::{advertise_address, bind_address};
 
 /// The configuration joins other datacenters, but closes the port for that.
 #[derive(Debug, thiserror::Error)]

@@ -30,7 +30,7 @@ impl Settings {
 
     fn keys_that_differ(&self, new: &Self) -> Vec<&'static str> {
         differing!(self, new,
-            reloadable: services checks watches log_level tls warnings ignored_protection advertise_reason,
+            reloadable: services checks watches log_level tls warnings advertise_reason,
             others:
                 encrypt "encrypt"
                 node_name "node_name"

@@ -10,10 +10,10 @@ use corediscover_host::files::read_text;
 use corediscover_host::hint::fault;
 use corediscover_host::interfaces;
 
-use crate::config::dialect::Dialect;
-use crate::config::file::parse_file;
-use crate::config::fragment::Fragment;
-use crate::config::paths::{files_of, read_entry, read_paths};
+use crate::dialect::Dialect;
+use crate::file::parse_file;
+use crate::fragment::Fragment;
+use crate::paths::{files_of, read_entry, read_paths};
 
 /// Set by the corediscover image. Without it the variables below have no effect, as with Consul's binary.
 const IN_IMAGE: &str = "COREDISCOVER_IN_IMAGE";
@@ -24,7 +24,7 @@ const CONSUL_CONFIG: &str = "/consul/config";
 const OWN_CONFIG: &str = "/config";
 /// The image's own file in that directory, and its content.
 const DEFAULTS_FILE: &str = "/config/agent.json";
-const DEFAULTS: &str = include_str!("../../../../packaging/image/agent.json");
+const DEFAULTS: &str = include_str!("../../../packaging/image/agent.json");
 const OWN_DATA: &str = "/data";
 /// A data directory that contains any of these entries has been used by an agent.
 const STATE: [&str; 4] = ["agent.lock", "peers.json", "raft", "replica"];
