@@ -35,11 +35,11 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      # The Makefile names the last release, whose binary never changes.
+      # tests/prepare names the last release, whose binary never changes.
       - uses: actions/cache@v4
         with:
           path: target/released/*/corediscover
-          key: last-release-${{ hashFiles('Makefile') }}
+          key: last-release-${{ hashFiles('tests/prepare') }}
       - run: .ci/run
 
   # The gate runs as root on Debian. This job checks that `make test` needs neither.

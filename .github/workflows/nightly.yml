@@ -9,12 +9,13 @@ permissions:
   contents: read
 
 jobs:
-  # These are the parts of `make test-matrix`.
-  matrix:
+  # These are the areas of `make test-all`.
+  area:
     strategy:
       fail-fast: false
       matrix:
-        target: [doc, test-slow, test-matrix-it, test-haproxy, test-systems, test-matrix-upgrade]
+        area: [quick, simulations, consensus, agent, security, discovery, provision, fleet, doctor, clients, ui, proxy, network,
+          scheduler, apps, backups, upgrade, systems, release, aarch64]
     runs-on: ubuntu-24.04
     timeout-minutes: 240
     container:
@@ -35,4 +36,4 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - run: make ${{ matrix.target }}
+      - run: make test-all AREA=${{ matrix.area }}

@@ -10,7 +10,7 @@ permissions:
 jobs:
   release:
     runs-on: ubuntu-24.04
-    timeout-minutes: 300
+    timeout-minutes: 360
     container:
       image: rust:1.100-bookworm
       # The tests check that processes are gone, so orphans must be reaped.
@@ -32,7 +32,7 @@ jobs:
         with:
           init-shell: none
       # Nothing is restored from a cache, so that the files come only from the tagged source.
-      - run: make release-check
+      - run: make test-all PROFILE=dist
       - run: make dist
       - uses: actions/upload-artifact@v4
         with:

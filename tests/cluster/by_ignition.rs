@@ -11,7 +11,6 @@ use crate::story::{until_agreed, until_resolved};
 use crate::wait::print_panics_at_once;
 
 #[test]
-#[ignore = "`make test-matrix` runs it"]
 fn machines_provisioned_by_ignition_form_a_cluster_without_etcd() {
     print_panics_at_once();
     let network = Network::new(3);

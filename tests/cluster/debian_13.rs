@@ -19,7 +19,6 @@ const OPENSSL_CONF: &str =
     "openssl_conf = init\n[init]\nproviders = list\n[list]\nlegacy = on\n[on]\nactivate = 1\n";
 
 #[test]
-#[ignore = "in CI, `deployments` covers Debian 13, and tests/it covers host names; `make test-matrix` runs it"]
 fn fleet_up_and_health_checks_resolve_host_names() {
     print_panics_at_once();
     let network = Network::new(14);

@@ -15,12 +15,12 @@ use crate::docker::docker;
 use crate::shell::Shells;
 use crate::wait::eventually;
 
-/// The images built by `make node-image`.
+/// The images that `tests/prepare` builds.
 const DEBIAN_12: &str = "corediscover-node";
 pub(crate) const DEBIAN_13: &str = "corediscover-node-trixie";
-/// Debian 12 with needrestart, which `make needrestart-image` builds.
+/// Debian 12 with needrestart, which `make test-all` builds.
 pub(crate) const WITH_NEEDRESTART: &str = "corediscover-node-needrestart";
-/// An image built by `make test-matrix`.
+/// An image built by `make test-all`.
 pub(crate) const UNSTABLE: &str = "corediscover-node-sid";
 /// The address of each machine's Docker bridge. It is the same as on CoreOS, because legacy user-data
 /// hard-codes it.

@@ -27,7 +27,6 @@ pub(crate) fn vagrant_key() -> Vec<u8> {
 }
 
 #[test]
-#[ignore = "takes minutes; `make test-matrix` runs it"]
 fn fleet_sets_up_a_cluster_and_runs_units_on_it() {
     print_panics_at_once();
     let network = Network::new(2);

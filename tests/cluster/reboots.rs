@@ -64,7 +64,6 @@ fn change_dns_port(machines: &[&Machine]) {
 }
 
 #[test]
-#[ignore = "in CI, `story` and tests/it/reboot.rs cover this; `make test-matrix` runs it"]
 fn all_machines_reboot_after_an_update_without_failed_dns_queries() {
     print_panics_at_once();
     let network = Network::new(13);

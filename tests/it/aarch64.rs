@@ -55,7 +55,6 @@ fn assert_served(machines: &[&Machine], round: &str) {
 }
 
 #[test]
-#[ignore = "needs the aarch64 binary; `make test-matrix` runs it"]
 fn both_architectures_serve_in_one_cluster_and_open_the_data_of_the_other() {
     let first = Machine::agent("m1", &["-server", "-bootstrap-expect", "3", "-encrypt", KEY]).started();
     let join = first.address.to_string();

@@ -1,8 +1,8 @@
 //! The integration tests: one binary with one module per feature, using real processes.
 //!
 //! `make test` runs them as an ordinary user with the debug binary. A test that needs root, Docker, a browser, the static
-//! binary or a package of `SYSTEM_TOOLS` or `SLOW_TOOLS` in the Makefile belongs in a module named `system`, which
-//! `make test-system` runs. Both commands leave out the tests that `tests/slow/it.txt` lists.
+//! binary or a package outside the group `quick` of `packaging/tools` belongs in a module named `system`, and in an area
+//! of `tests/areas`.
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod aarch64;
@@ -18,7 +18,6 @@ mod apps;
 mod architecture;
 mod attachments;
 mod bad_input;
-mod benchmarks;
 mod bootstrap;
 mod certificates;
 mod checks;
@@ -34,7 +33,6 @@ mod consul_cli;
 mod consul_clients;
 mod current_consul;
 mod datacenters;
-mod dependencies;
 mod dns;
 mod docs;
 mod doctor;
@@ -49,6 +47,7 @@ mod guides;
 mod http;
 mod http_rules;
 mod https;
+mod licences;
 mod lifecycle;
 mod listings;
 mod locks;

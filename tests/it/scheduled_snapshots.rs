@@ -297,7 +297,6 @@ fn seaweedfs(machine: &Machine) -> (Running, String) {
 }
 
 #[test]
-#[ignore = "needs SeaweedFS from conda-forge; `make test-matrix` runs it"]
 fn uploads_are_encrypted_pruned_and_restorable() {
     let (server, copy) = (server("m1"), server("m2"));
     let (_storage, url) = seaweedfs(&server);

@@ -9,7 +9,7 @@
 //!
 //! By default all seeds are fixed, so a commit always gets the same result. An optimised build
 //! (`make simulate`) executes all runs. An unoptimised build (`cargo test`, `make test`) executes one in a
-//! thousand, but at least two. `make test-slow` executes 2 percent.
+//! thousand, but at least two. `make test-all` executes 2 percent.
 //!
 //! | environment variable | effect |
 //! |---|---|

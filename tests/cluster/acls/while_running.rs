@@ -22,7 +22,6 @@ const GIVE_TOKEN: &str = r#"corediscover acl policy create -name app -rules 'key
 corediscover acl token create -policy-name app | sed -n 's/^SecretID: */X-Consul-Token: /p' >/run/header"#;
 
 #[test]
-#[ignore = "takes a minute; `make test-matrix` runs it"]
 fn running_cluster_is_secured_without_a_failed_request_or_a_restart() {
     print_panics_at_once();
     let network = Network::new(16);

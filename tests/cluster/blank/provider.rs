@@ -8,7 +8,7 @@ use crate::machines::{Machine, Network};
 /// The name of the package mirror, which only the provider's DNS server knows.
 pub(super) const MIRROR: &str = "packages.example.test";
 const MIRROR_PORT: u16 = 3142;
-/// `make blank-images` fills this directory.
+/// `make test-all` fills this directory.
 const REPOSITORIES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/target/blank-repositories");
 
 pub(super) struct Provider {

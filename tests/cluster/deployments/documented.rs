@@ -22,7 +22,6 @@ pub(super) fn code_lines<const COUNT: usize>(heading: &str) -> [&'static str; CO
 }
 
 #[test]
-#[ignore = "in CI, `compose`, `databases` and the executor's unit tests cover this; `make test-matrix` runs it"]
 fn documented_web_service_survives_updates_a_drain_and_a_dead_machine() {
     let [unit, start, update, drain] = code_lines("A web service in three copies");
     let network = Network::new(17);

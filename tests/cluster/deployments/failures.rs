@@ -30,7 +30,6 @@ fn until_online(machine: &Machine) {
 }
 
 #[test]
-#[ignore = "part of `make test-matrix`"]
 fn exclusive_unit_moves_safely_after_a_partition_a_hanging_executor_and_a_freeze() {
     let network = Network::new(18);
     let machines = boot(&network, [1, 2, 3]);
@@ -87,7 +86,6 @@ fn exclusive_unit_moves_safely_after_a_partition_a_hanging_executor_and_a_freeze
 }
 
 #[test]
-#[ignore = "part of `make test-matrix`"]
 fn units_keep_running_without_their_agent_executor_or_quorum() {
     let network = Network::new(19);
     let machines = boot(&network, [1, 2, 3]);

@@ -57,7 +57,6 @@ impl Drop for LocalImage {
 }
 
 #[test]
-#[ignore = "needs the image of Debian unstable; `make test-matrix` runs it"]
 fn replicas_of_a_pushed_image_are_spread_and_restart_after_another_push() {
     let network = Network::new(45);
     let machines = boot(&network, [1, 2]);

@@ -37,7 +37,6 @@ fn assert_is_complete(machine: &Machine, image: &str, line: &str) {
 }
 
 #[test]
-#[ignore = "needs the image of Debian unstable; `make test-matrix` runs it"]
 fn changed_image_is_sent_without_the_layers_that_a_machine_has() {
     let network = Network::new(145);
     let [containerd] = image_store::boot(&network, [3]);

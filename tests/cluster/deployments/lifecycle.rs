@@ -5,7 +5,6 @@ use crate::machines::{Machine, Network};
 use crate::released::ProvisionServer;
 
 #[test]
-#[ignore = "part of `make test-matrix`"]
 fn running_cluster_adopts_units_changes_signers_and_drains_before_a_removal() {
     let network = Network::new(20);
     let machines = boot(&network, [1, 2, 3]);
@@ -84,7 +83,6 @@ fn running_cluster_adopts_units_changes_signers_and_drains_before_a_removal() {
 }
 
 #[test]
-#[ignore = "part of `make test-matrix`"]
 fn user_data_starts_the_executor_with_its_signers() {
     let network = Network::new(21);
     let machines = [Machine::blank(&network, 1)];

@@ -81,7 +81,6 @@ fn assert_mixed_cluster(intel: &Machine, arm: &Machine) {
 }
 
 #[test]
-#[ignore = "needs the aarch64 binary; `make test-matrix` runs it"]
 fn one_user_data_gives_each_machine_the_binary_for_its_architecture() {
     print_panics_at_once();
     let _emulation = Emulation::start("user-data");
@@ -103,7 +102,6 @@ fn one_user_data_gives_each_machine_the_binary_for_its_architecture() {
 }
 
 #[test]
-#[ignore = "needs the aarch64 binary; `make test-matrix` runs it"]
 fn fleet_up_needs_and_installs_a_binary_for_each_architecture() {
     print_panics_at_once();
     let _emulation = Emulation::start("fleet");

@@ -14,7 +14,7 @@ use crate::over_ssh::vagrant_key;
 use crate::released::{ProvisionServer, binary};
 use crate::wait::{eventually, print_panics_at_once};
 
-/// The image built by `make test-matrix`.
+/// The image built by `make test-all`.
 const DEBIAN_11: &str = "corediscover-node-bullseye";
 
 /// Creates a blank machine from each image.
@@ -92,7 +92,6 @@ fn dnssec_needs_the_link(host: &dyn Host) {
 }
 
 #[test]
-#[ignore = "needs the image of Debian 11; `make test-matrix` runs it"]
 fn debian_11_does_the_main_job_but_refuses_its_old_haproxy() {
     print_panics_at_once();
     let network = Network::new(70);
@@ -116,7 +115,6 @@ fn debian_11_does_the_main_job_but_refuses_its_old_haproxy() {
 }
 
 #[test]
-#[ignore = "takes minutes; `make test-matrix` runs it"]
 fn debian_13_does_the_main_job() {
     print_panics_at_once();
     let network = Network::new(71);
@@ -127,7 +125,6 @@ fn debian_13_does_the_main_job() {
 }
 
 #[test]
-#[ignore = "`make test-matrix` runs it"]
 fn merging_the_system_extension_starts_the_agent_on_debian_13() {
     print_panics_at_once();
     let network = Network::new(74);
@@ -146,7 +143,6 @@ fn merging_the_system_extension_starts_the_agent_on_debian_13() {
 }
 
 #[test]
-#[ignore = "needs the image of Debian unstable; `make test-matrix` runs it"]
 fn debian_unstable_does_the_main_job_with_dns_delegation() {
     print_panics_at_once();
     let network = Network::new(72);
@@ -158,7 +154,6 @@ fn debian_unstable_does_the_main_job_with_dns_delegation() {
 }
 
 #[test]
-#[ignore = "needs the images of Debian 11 and unstable; `make test-matrix` runs it"]
 fn cluster_of_three_debian_releases_does_the_main_job() {
     print_panics_at_once();
     let network = Network::new(73);

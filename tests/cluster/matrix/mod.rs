@@ -1,5 +1,4 @@
-//! Tests on other systems than the Debian 12 containers of the gate. They are marked `#[ignore]`, and
-//! `make test-matrix` prepares their images and runs them.
+//! Tests on other systems than the Debian 12 containers of the gate. `tests/prepare` builds their images.
 
 mod aarch64;
 mod distributions;

@@ -8,7 +8,7 @@ use crate::machines::{Machine, Network};
 use crate::story::{until_resolved, until_resolver_is};
 use crate::wait::print_panics_at_once;
 
-/// The images that `make test-matrix` builds: Debian 13 with Podman 5, and Debian 12 with Podman 4.
+/// The images that `make test-all` builds: Debian 13 with Podman 5, and Debian 12 with Podman 4.
 const PODMAN_5: &str = "corediscover-node-podman";
 const PODMAN_4: &str = "corediscover-node-podman4";
 /// Podman's storage is on the machine's volume, where overlayfs works.
@@ -48,7 +48,6 @@ fn until_registered(machine: &Machine, services: &[&str]) {
 }
 
 #[test]
-#[ignore = "needs the machine image with Podman; `make test-matrix` runs it"]
 fn podman_5_has_its_pods_registered_and_does_the_main_job() {
     print_panics_at_once();
     let network = Network::new(80);
@@ -61,7 +60,6 @@ fn podman_5_has_its_pods_registered_and_does_the_main_job() {
 }
 
 #[test]
-#[ignore = "needs the machine image with Podman; `make test-matrix` runs it"]
 fn podman_4_has_its_pods_registered_and_keeps_dns_after_uninstall() {
     print_panics_at_once();
     let network = Network::new(82);

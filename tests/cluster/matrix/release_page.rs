@@ -24,14 +24,12 @@ fn shell(script: &str) -> String {
 }
 
 #[test]
-#[ignore = "needs `make dist`; `make test-matrix` runs it"]
 fn checksums_cover_every_file() {
     let checked = shell("sha256sum --check --strict SHA256SUMS");
     assert_eq!(checked.lines().count(), fs::read_dir(dir()).unwrap().count() - 1, "{checked}");
 }
 
 #[test]
-#[ignore = "needs `make dist`; `make test-matrix` runs it"]
 fn every_file_has_the_binary_and_the_name_of_its_architecture() {
     for [architecture, debian, systemd] in ARCHITECTURES {
         let stem = format!("corediscover-{VERSION}-linux-{architecture}");

@@ -30,7 +30,6 @@ fn assert_secured(machine: &Machine) {
 }
 
 #[test]
-#[ignore = "part of `make test-matrix`"]
 fn ignition_boots_a_secured_machine() {
     print_panics_at_once();
     let network = Network::new(92);
@@ -52,7 +51,6 @@ fn ignition_boots_a_secured_machine() {
 }
 
 #[test]
-#[ignore = "part of `make test-matrix`"]
 fn system_extension_starts_a_secured_agent() {
     print_panics_at_once();
     let network = Network::new(93);
@@ -67,7 +65,6 @@ fn system_extension_starts_a_secured_agent() {
 }
 
 #[test]
-#[ignore = "part of `make test-matrix`"]
 fn debian_package_runs_secured_units() {
     print_panics_at_once();
     let network = Network::new(94);

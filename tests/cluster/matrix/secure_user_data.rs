@@ -16,7 +16,6 @@ const OPTIONAL_UNITS: &str = r#"set -e; mkdir /etc/corediscover/templates
     systemctl enable --now --no-block corediscover-template corediscover-reboot"#;
 
 #[test]
-#[ignore = "part of `make test-matrix`"]
 fn secure_user_data_secures_first_and_later_machines() {
     print_panics_at_once();
     let network = Network::new(91);

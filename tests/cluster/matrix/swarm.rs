@@ -36,7 +36,6 @@ pub(super) fn until_ports(machine: &Machine, service: &str, ports: &[&str]) {
 }
 
 #[test]
-#[ignore = "runs a Swarm; `make test-matrix` runs it"]
 fn swarm_has_its_tasks_registered_and_does_the_main_job() {
     print_panics_at_once();
     let network = Network::new(81);

@@ -15,7 +15,6 @@ const SMALL: [&str; 6] =
     ["--network-range", RANGE, "--network-block-prefix", "29", "--network-max-machines", "4"];
 
 #[test]
-#[ignore = "needs the image of Debian unstable; `make test-matrix` runs it"]
 fn network_spans_docker_20_to_28_and_reports_its_limits() {
     print_panics_at_once();
     let network = Network::new(75);

@@ -18,7 +18,7 @@ fn is_run_otherwise(section: &Section) -> bool {
         (section.page.as_str(), section.heading.as_str()),
         // `by_manual` and `by_vagrant` in tests/cluster run these as whole scripts.
         ("getting-started", _) | ("provision", "Four ways to set up a cluster")
-        // `make test-system` begins with this build, but does not install the binary on the developer's machine.
+        // `make test-all` begins with this build, but does not install the binary on the developer's machine.
         | ("install", "Building the binary")
     )
 }

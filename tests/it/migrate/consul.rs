@@ -50,7 +50,7 @@ impl Host {
 
     fn command(&self, line: &str) -> Command {
         let programs = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/consul/bin");
-        assert!(programs.exists(), "Consul is missing: `make test-matrix` installs it and runs this test");
+        assert!(programs.exists(), "Consul is missing: `make test-all` installs it and runs this test");
         let line =
             format!("PATH=$PATH:{}; {}", programs.display(), line.replace("/etc/consul.d", "consul.d"));
         let mut command = shell(self.dir.path(), &line);

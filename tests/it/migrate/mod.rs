@@ -1,4 +1,4 @@
-//! Tests the migration from Consul. The tests with a running Consul are part of `make test-matrix`.
+//! Tests the migration from Consul. The tests with a running Consul are part of `make test-all`.
 
 pub(crate) mod consul;
 mod copy;

@@ -1,6 +1,6 @@
 //! Tests `corediscover proxy` with the real HAProxy: routing, and the effect of changes on clients.
 //!
-//! The tests use the first `haproxy` in `PATH`. `make test-haproxy` runs them with each version of `tests/haproxy/fetch`.
+//! The tests use the first `haproxy` in `PATH`. `make test-all` runs them with each version of `tests/haproxy/fetch`.
 
 mod acme;
 mod fabio;

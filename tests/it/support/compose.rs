@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-/// The binary that `make test-tools` installs. `COREDISCOVER_COMPOSE` selects another release.
+/// The binary that `make test-all` installs. `COREDISCOVER_COMPOSE` selects another release.
 pub(crate) fn program() -> PathBuf {
     let installed = || Path::new(env!("CARGO_MANIFEST_DIR")).join("target/compose/bin/docker-compose");
     let path = std::env::var_os("COREDISCOVER_COMPOSE").map_or_else(installed, PathBuf::from);
-    assert!(path.exists(), "{} is missing; run `make test-tools`", path.display());
+    assert!(path.exists(), "{} is missing; run `make test-all`", path.display());
     path
 }

@@ -34,7 +34,7 @@ pub(crate) fn built() -> PathBuf {
     PathBuf::from(env!("CARGO_BIN_EXE_corediscover"))
 }
 
-/// The binary under test. Under `make test-it` and `make test-system` this is a static binary.
+/// The binary under test. Under `make test-all` this is a static binary.
 pub(crate) fn binary() -> PathBuf {
     print_panics_at_once();
     let given = std::env::var_os("COREDISCOVER_PROGRAM");

@@ -7,6 +7,8 @@ mod catalog;
 mod definitions;
 mod kv;
 mod local;
+#[cfg(test)]
+mod tests;
 
 pub(super) use self::acl::{NEW_READ_ALL_TOKEN, NEW_RESTRICTED_TOKEN};
 pub(super) use self::catalog::INSTANCES;

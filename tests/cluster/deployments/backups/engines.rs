@@ -106,7 +106,7 @@ volumes: {{mariadb: {{}}, mapped: {{}}}}
 fn import_images(machines: &[Machine]) {
     let (root, directory) = (Path::new(env!("CARGO_MANIFEST_DIR")), tempfile::tempdir().unwrap());
     let mariadb = std::fs::read(root.join("target/stack-images/mariadb.tar"))
-        .expect("`make stack-images` builds the image");
+        .expect("`make test-all` builds the image");
     let mut build = Command::new("sh");
     build.args(["-ec", r#"musl-gcc -static -o mapped "$0"; tar -c mapped"#]).current_dir(&directory);
     let mapped = build.arg(root.join("tests/cluster/deployments/backups/mapped.c")).output().unwrap();
@@ -127,7 +127,6 @@ fn mapped_count(machine: &Machine) -> usize {
 
 /// Each round loses the machine with the data, so all machines take backups. The second one has cgroup v2.
 #[test]
-#[ignore = "needs the image of MariaDB; `make test-matrix` runs it"]
 fn mariadb_sqlite_and_a_mapped_file_are_restored_together_after_the_loss_of_their_machine() {
     let network = Network::new(130);
     let machines = boot(&network, [1, 2, 3]);

@@ -26,7 +26,6 @@ fn megabytes(machine: &Machine, path: &str) -> String {
 }
 
 #[test]
-#[ignore = "prints the figures of docs/benchmarks.md; `make test-matrix` runs it"]
 fn database_under_scattered_writes_is_backed_up_and_restored() {
     let size: usize = std::env::var("BACKUP_MEGABYTES").map_or(300, |text| text.parse().unwrap());
     let network = Network::new(131);

@@ -51,7 +51,7 @@ impl Storage {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
-            .expect("`make test-clients` installs SeaweedFS");
+            .expect("`make test-all` installs SeaweedFS");
         let storage = Self { server, url: format!("http://{address}:8333/backups"), _directory: directory };
         let create =
             format!("curl -s -X POST http://{address}:8888/buckets/backups/; curl -fs {}", storage.url);
@@ -77,7 +77,6 @@ impl Drop for Storage {
 }
 
 #[test]
-#[ignore = "needs SeaweedFS from conda-forge; `make test-matrix` runs it"]
 fn database_returns_from_the_bucket_after_the_loss_of_all_machines() {
     let network = Network::new(129);
     let storage = Storage::start(&network.host());

@@ -20,13 +20,11 @@ const DISK_BYTES: u64 = 4 << 30;
 const VOLUMES: &str = "/var/lib/docker/volumes";
 
 #[test]
-#[ignore = "needs QEMU and the disk that tests/cluster/vm/build creates; `make test-matrix` runs it"]
 fn database_on_xfs_is_restored_after_the_loss_of_its_virtual_machine() {
     isolated(|| lose_the_machine("mkfs.xfs", 132));
 }
 
 #[test]
-#[ignore = "needs QEMU and the disk that tests/cluster/vm/build creates; `make test-matrix` runs it"]
 fn database_on_btrfs_is_restored_after_the_loss_of_its_virtual_machine() {
     isolated(|| lose_the_machine("mkfs.btrfs", 133));
 }
@@ -73,7 +71,7 @@ fn lose_the_machine(mkfs: &str, subnet: u8) {
 fn boot_blank(mkfs: &str, directory: &Path) -> VirtualMachine {
     let disk = directory.join("disk");
     File::create(&disk).unwrap().set_len(DISK_BYTES).unwrap();
-    let made = Command::new(mkfs).arg(&disk).output().expect("`make system-images` installs mkfs");
+    let made = Command::new(mkfs).arg(&disk).output().expect("`make test-all` installs mkfs");
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
     for (name, text) in [("user-data", "#cloud-config\n{}\n"), ("meta-data", "instance-id: blank\n")] {
         write_atomic(&directory.join(name), text.as_bytes(), MODE_PUBLIC).unwrap();

@@ -13,7 +13,7 @@ use crate::machines::Machine;
 
 const ENTRYPOINT: &str = r#"ENTRYPOINT ["/entrypoint"]"#;
 
-/// An image whose root file system `make stack-images` builds.
+/// An image whose root file system `make test-all` builds.
 struct Image {
     name: &'static str,
     tag: &'static str,
@@ -26,7 +26,7 @@ impl Image {
     fn import(&self, machine: &Machine) {
         let Self { name, tag, metadata } = self;
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("target/stack-images/{name}.tar"));
-        let tar = std::fs::read(path).expect("`make stack-images` builds the image");
+        let tar = std::fs::read(path).expect("`make test-all` builds the image");
         let image = format!("localhost/{name}:{tag}");
         machine.image(&image, &tar, &[]);
         // `docker import` of Docker 20.10 cannot set STOPSIGNAL. The legacy builder needs no plugin.

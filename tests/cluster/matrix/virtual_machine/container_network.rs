@@ -12,7 +12,6 @@ use crate::released::{ProvisionServer, binary};
 use crate::wait::print_panics_at_once;
 
 #[test]
-#[ignore = "needs QEMU and the disk that tests/cluster/vm/build creates; `make test-matrix` runs it"]
 fn network_connects_kernel_and_userspace_wireguard() {
     print_panics_at_once();
     isolated(|| {

@@ -13,7 +13,6 @@ use guest::VirtualMachine;
 use network::{GATEWAY, INTRANET, Process};
 
 #[test]
-#[ignore = "needs QEMU and the disk that tests/cluster/vm/build creates; `make test-matrix` runs it"]
 fn boots_from_serve_provision_and_passes_the_main_job() {
     print_panics_at_once();
     network::isolated(|| {

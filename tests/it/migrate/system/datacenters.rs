@@ -38,7 +38,6 @@ fn await_both_names(hosts: &[Host; 2], address: Ipv4Addr) {
 }
 
 #[test]
-#[ignore = "needs programs from conda-forge; `make test-matrix` runs it"]
 fn two_federated_datacenters_move_and_keep_resolving_each_other() {
     let network = Network::new(0, 0);
     let _inside = network.enter();

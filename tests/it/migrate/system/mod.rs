@@ -113,7 +113,6 @@ fn move_machine(host: &mut Host, new: &Machine, [hold, leave, start]: [&str; 3])
 }
 
 #[test]
-#[ignore = "needs programs from conda-forge; `make test-matrix` runs it"]
 fn three_consul_servers_and_two_clients_move_without_a_failed_dns_query_after_going_back_once() {
     let network = Network::new(0, 0);
     let _inside = network.enter();

@@ -96,7 +96,6 @@ fn assert_has_keys(host: &Host, written: &[String]) {
 }
 
 #[test]
-#[ignore = "needs programs from conda-forge; `make test-matrix` runs it"]
 fn consul_with_acls_tls_and_dnsmasq_moves_without_a_failed_lookup_or_a_lost_write() {
     let network = Network::new(0, 0);
     let _inside = network.enter();

@@ -89,7 +89,6 @@ fn records_state_the_ttl_of_their_keys() {
 }
 
 #[test]
-#[ignore = "needs programs from conda-forge; `make test-matrix` runs it"]
 fn coredns_resolves_names_with_upper_case_and_dots_with_the_given_ttl() {
     let etcd = Etcd::start();
     let (address, url) = (etcd.socket().ip(), etcd.url());

@@ -141,7 +141,6 @@ fn extract_binary(dir: &Path) -> (PathBuf, Container) {
 }
 
 #[test]
-#[ignore = "the gate's static binary has no symbols; `make test-matrix` runs it"]
 fn panic_prints_a_backtrace_with_function_names() {
     let dir = tempfile::tempdir().unwrap();
     let (program, _container) = extract_binary(dir.path());

@@ -77,7 +77,6 @@ fn workload_tokens(cluster: &Cluster) -> Vec<Value> {
 }
 
 #[test]
-#[ignore = "needs programs from conda-forge; `make test-matrix` runs it"]
 fn nomad_runs_a_job_with_a_service_and_a_template_under_workload_identity() {
     let cluster = Cluster::start();
     cluster.manage("PUT", "/v1/kv/web/greeting", "hello");
@@ -124,7 +123,6 @@ fn nomad_runs_a_job_with_a_service_and_a_template_under_workload_identity() {
 }
 
 #[test]
-#[ignore = "needs programs from conda-forge; `make test-matrix` runs it"]
 fn nomad_registers_a_native_service_whose_task_obtains_its_certificate() {
     let cluster = Cluster::start();
     let _agent = start(&cluster.token("nomad-agents", &fixture("nomad/policy.hcl")));

@@ -89,7 +89,6 @@ fn register(machine: &Machine, name: &str, port: u16, tag: &str) {
 
 /// Debian's Prometheus is built without `consul_sd_configs`.
 #[test]
-#[ignore = "needs programs from conda-forge; `make test-matrix` runs it"]
 fn prometheus_follows_the_catalog_by_consul_sd_configs() {
     let server = Machine::agent("m1", &["-server", "-bootstrap", "-node-meta", "rack:a"]).started();
     let client = Machine::agent("m2", &["-retry-join", &server.address.to_string()]).started();

@@ -32,7 +32,7 @@ struct Part {
 impl Part {
     fn start(servers: usize, number: usize) -> Self {
         let source = repository().join("target/py-consul");
-        assert!(source.join("tests").is_dir(), "py-consul's source is missing: `make test-it` fetches it");
+        assert!(source.join("tests").is_dir(), "py-consul's source is missing: `make test-all` fetches it");
         let dir = tempfile::tempdir().unwrap();
         let suite = dir.path().join("suite");
         let copied = Command::new("cp").arg("-r").args([&source, &suite]).status().unwrap();
@@ -46,7 +46,7 @@ impl Part {
         command
             .args(["--net", "--pid", "--fork", "--kill-child", "--mount-proc"])
             .args(["sh", "-c", "ip link set lo up && exec \"$@\"", "sh"])
-            // Use Debian's Python, for which `make test-tools` installs the packages.
+            // Use Debian's Python, for which `make test-all` installs the packages.
             .args(["/usr/bin/python3", "-m", "pytest", "tests"])
             // Upstream also reruns failed tests, because some give an agent as little as 40 ms.
             .arg("--reruns=3")

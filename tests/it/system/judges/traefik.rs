@@ -83,7 +83,6 @@ fn cluster() -> ([Machine; 2], [Ipv4Addr; 2]) {
 }
 
 #[test]
-#[ignore = "needs programs from conda-forge; `make test-matrix` runs it"]
 fn traefik_follows_the_catalog_by_blocking_queries() {
     let ([server, client], [one, two]) = cluster();
     let endpoint = format!("--providers.consulCatalog.endpoint.address={}", client.socket(8500));
@@ -119,7 +118,6 @@ fn traefik_follows_the_catalog_by_blocking_queries() {
 }
 
 #[test]
-#[ignore = "needs programs from conda-forge; `make test-matrix` runs it"]
 fn traefik_follows_its_configuration_in_the_kv_store() {
     let ([server, client], [one, two]) = cluster();
     let put = |key: &str, value: &str| assert!(server.put(&format!("/v1/kv/traefik/http/{key}"), value));
@@ -160,7 +158,6 @@ fn native_service(machine: &Machine) -> Running {
 }
 
 #[test]
-#[ignore = "needs programs from conda-forge; `make test-matrix` runs it"]
 fn traefik_reaches_native_services_of_both_datacenters_with_mutual_tls() {
     let first = datacenters::server("dc1", &[]);
     let second = datacenters::joined("dc2", &first, &["-hcl", r#"primary_datacenter = "dc1""#]);

@@ -84,7 +84,6 @@ impl Vault {
 }
 
 #[test]
-#[ignore = "needs programs from conda-forge; `make test-matrix` runs it"]
 fn vault_standby_takes_over_the_stored_secrets_when_the_active_server_is_killed() {
     let cluster = Cluster::start();
     let token = cluster.token("vault", &fixture("vault/policy.hcl"));
@@ -113,7 +112,6 @@ fn vault_standby_takes_over_the_stored_secrets_when_the_active_server_is_killed(
 }
 
 #[test]
-#[ignore = "needs programs from conda-forge; `make test-matrix` runs it"]
 fn vault_issues_tokens_that_stop_working_when_their_lease_is_revoked() {
     let cluster = Cluster::start();
     let mut vault = Vault::start(&cluster.token("vault", &fixture("vault/policy.hcl")));

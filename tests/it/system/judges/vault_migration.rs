@@ -13,7 +13,6 @@ use crate::support::machine::{Machine, TIMEOUT};
 use crate::support::netns::Network;
 
 #[test]
-#[ignore = "needs programs from conda-forge; `make test-matrix` runs it"]
 fn vault_unseals_on_the_migrated_cluster_and_accepts_its_old_tokens() {
     let network = Network::new(0, 0);
     let _inside = network.enter();

@@ -47,7 +47,6 @@ fn configure(vault: &Vault) -> String {
 }
 
 #[test]
-#[ignore = "needs programs from conda-forge; `make test-matrix` runs it"]
 fn plain_responses_writes_shared_certificates_and_identity_tokens_work() {
     let cluster = Cluster::start();
     let mut vault = Vault::start(MANAGEMENT);

@@ -17,7 +17,6 @@ const TEMPLATE: &str = r#"{{ with secret "v2/db" "password=second" }}{{ end -}}
 {{ with pkiCert "pki/issue/web" "common_name=web" }}{{ .Cert }}{{ .Key }}{{ end }}"#;
 
 #[test]
-#[ignore = "needs programs from conda-forge; `make test-matrix` runs it"]
 fn token_leases_and_certificates_outlast_their_ttl_and_the_file_outlasts_vault() {
     let cluster = Cluster::start();
     let mut vault = Vault::start(MANAGEMENT);

@@ -1,6 +1,6 @@
 //! Interrupts commands at every step, and checks that repeating them gives the result of an uninterrupted run.
 //!
-//! A step is a request that changes the cluster. `make test-slow` and `make soak` also interrupt each read and each
+//! A step is a request that changes the cluster. `make test-all` and `make soak` also interrupt each read and each
 //! renewal of the lease, which takes several times as long.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -1,8 +1,8 @@
-//! Checks that the growth benchmark has a row for every route that it can measure.
-
-use std::fs;
+//! Checks that the tables have a request for every route that a benchmark can measure.
 
 use corediscover_http::routes;
+
+use super::ALL;
 
 /// These routes need root or a CA, or change the cluster's members or its mode, so a benchmark cannot repeat them.
 const NOT_REPEATABLE: &[&str] = &[
@@ -36,15 +36,21 @@ const WITHOUT_DATA: &[&str] = &[
     "discovery-chain/",
 ];
 
+/// The method and path of every request that the benchmark sends.
+fn requests() -> Vec<String> {
+    let mut requests = Vec::new();
+    for data in ALL {
+        requests.extend([data.fill, data.fixed].concat());
+        for (_, operation) in data.rows() {
+            requests.extend([&[operation.request], operation.before, operation.undo].concat());
+        }
+    }
+    requests.iter().map(|request| request.split([' ', '?']).take(2).collect::<Vec<_>>().join(" ")).collect()
+}
+
 #[test]
 fn every_route_has_a_growth_benchmark() {
-    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/benches/cluster/growth/tables");
-    let tables: String = fs::read_dir(directory)
-        .unwrap()
-        .map(|file| fs::read_to_string(file.unwrap().path()).unwrap())
-        .collect();
-    let words: Vec<&str> = tables.split(['"', ' ', '?']).collect();
-    let requests: Vec<String> = words.windows(2).map(|pair| pair.join(" ")).collect();
+    let requests = requests();
     let has_row = |route: &String| match route.split_once('*') {
         Some((start, end)) => {
             requests.iter().any(|request| request.starts_with(start) && request.ends_with(end))
@@ -56,5 +62,5 @@ fn every_route_has_a_growth_benchmark() {
         .map(|route| format!("{} {}", route.method, route.path.trim_start_matches("/v1/")))
         .filter(|route| !NOT_REPEATABLE.contains(&route.as_str()) && !has_row(route))
         .collect();
-    assert!(missing.is_empty(), "add rows to {directory} for {missing:?}");
+    assert!(missing.is_empty(), "add rows to the tables for {missing:?}");
 }
