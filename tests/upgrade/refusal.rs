@@ -71,6 +71,22 @@ fn agent_of_release_0_4_cannot_join_and_both_sides_log_why() {
 }
 
 #[test]
+fn blank_server_of_release_0_4_forms_no_second_cluster() {
+    let cluster = Cluster::formed(0, Release::New, &[]);
+    write_key(&cluster.machines[0]);
+    let address = cluster.machines[0].address.to_string();
+    let late = Machine::agent("late", &["-server", "-bootstrap-expect", "1", "-retry-join", &address]);
+    let mut late = late.launched_by(launcher(&Release::Older.program())).started();
+    eventually(TIMEOUT, "`status` names it", || names(&cluster.machines[0], "status", "late").then_some(()));
+    wait_for_refusals(&cluster.machines[0], "late", 1);
+    assert_eq!(late.leader(), None);
+
+    // With a cluster of its own, it could not read the key.
+    late.kill();
+    assert_reads_key(&late.launched_by(launcher(&Release::Old.program())).started());
+}
+
+#[test]
 fn new_agent_is_not_served_by_release_0_4_and_can_return_to_release_0_5() {
     let cluster = Cluster::formed(0, Release::Older, &[]);
     let mut late = join(&cluster, "late", Release::New);
@@ -100,11 +116,13 @@ fn server_that_skips_release_0_5_damages_neither_the_cluster_nor_its_data() {
 #[test]
 fn forgotten_client_is_named_and_returns_with_release_0_5() {
     let mut cluster = Cluster::formed(1, Release::Older, &[]);
-    for release in [Release::Old, Release::New] {
-        for number in 0..SERVERS {
-            cluster.wait_until_healthy("a server still serves the client");
-            restart(&mut cluster, number, release);
-        }
+    for number in 0..SERVERS {
+        restart(&mut cluster, number, Release::Old);
+        cluster.wait_until_healthy("release 0.5 serves the client");
+    }
+    for number in 0..SERVERS {
+        restart(&mut cluster, number, Release::New);
+        write_key(&cluster.machines[number]);
     }
     let (servers, client) = cluster.machines.split_at(SERVERS);
     servers.iter().for_each(write_key);
@@ -116,6 +134,10 @@ fn forgotten_client_is_named_and_returns_with_release_0_5() {
     for server in servers {
         wait_for_refusals(server, "m4", 1);
     }
+    eventually(TIMEOUT, "the client's node is critical", || {
+        let checks = servers[0].get("/v1/health/node/m4")?;
+        (checks[0]["Status"] == "critical" && checks[0]["Output"] == refusal("m4")).then_some(())
+    });
     eventually(TIMEOUT, "no server serves the client", || client[0].leader().is_none().then_some(()));
 
     cluster.machines[SERVERS].kill();

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use corediscover_base::protocol::{self, Outdated};
 use corediscover_gossip::{Member, MemberList, MemberStatus};
 
 use super::one_check::{self, present};
@@ -58,6 +59,11 @@ pub fn plan_members(view: &LeaderView<'_>, catalog: &Catalog) -> Vec<Command> {
         }
         let row = catalog.node(&member.name);
         match member.status {
+            // The servers refuse this agent, so its services and checks are not kept up to date.
+            MemberStatus::Alive if !protocol::is_supported(&member.tags) => {
+                let refusal = Outdated { name: member.name.clone() }.to_string();
+                commands.extend(judged(member, row).and_then(|row| critical(row, &refusal)));
+            }
             MemberStatus::Alive if row.is_none() && has_node_elsewhere(member, view, catalog) => {}
             MemberStatus::Alive => commands.extend(alive(member, view.datacenter, row)),
             MemberStatus::Failed => {
@@ -181,7 +187,11 @@ fn alive(member: &Member, datacenter: &str, row: Option<&NodeRow>) -> Vec<Comman
 }
 
 fn dead(row: &NodeRow) -> Option<Command> {
-    serf_health(Some(row), Status::Critical, DEAD).map(|check| one_check::put(row, check))
+    critical(row, DEAD)
+}
+
+fn critical(row: &NodeRow, output: &str) -> Option<Command> {
+    serf_health(Some(row), Status::Critical, output).map(|check| one_check::put(row, check))
 }
 
 fn gone(row: &NodeRow) -> Command {
@@ -232,6 +242,7 @@ mod tests {
     use std::time::Duration;
 
     use corediscover_base::names::ClusterId;
+    use corediscover_base::protocol;
     use corediscover_gossip::{Member, MemberStatus};
 
     use super::{LeaderView, dead_nodes, plan_members};
@@ -246,6 +257,7 @@ mod tests {
             ("id", &format!("id-{name}")),
             ("port", "8300"),
             ("build", "1.21.4:abc"),
+            (protocol::TAG, &protocol::CURRENT.to_string()),
         ];
         Member {
             name: name.to_owned(),
@@ -319,6 +331,22 @@ mod tests {
 
     const ALIVE: Option<(Status, &str)> = Some((Status::Passing, "Agent alive and reachable"));
     const DEAD: Option<(Status, &str)> = Some((Status::Critical, "Agent not live or unreachable"));
+
+    #[test]
+    fn node_of_an_outdated_member_is_critical_until_its_upgrade() {
+        let mut cluster = cluster();
+        let health = |cluster: &Cluster| {
+            let check = cluster.catalog.node("web").unwrap().checks.get(SERF_HEALTH).unwrap();
+            (check.status, check.output.contains("upgrade it through release 0.5"))
+        };
+        let upgraded = cluster.members[1].clone();
+        cluster.members[1].tags = [("id".to_owned(), "id-web".to_owned())].into();
+        cluster.reconcile();
+        assert_eq!(health(&cluster), (Status::Critical, true));
+        cluster.members[1] = upgraded;
+        cluster.reconcile();
+        assert_eq!(health(&cluster), (Status::Passing, false));
+    }
 
     #[test]
     fn live_members_get_nodes_and_servers_get_the_consul_service() {

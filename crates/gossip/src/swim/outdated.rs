@@ -1,8 +1,10 @@
 //! Refuses joins to and from agents whose release is too old.
 //!
-//! Such an agent gets no member list, and no RPC connection. It is not removed from the member list, though: members
-//! of release 0.5 keep spreading it, and `status` must be able to name it. The list in its reply is merged too, so
-//! that a new server sees the existing cluster and does not bootstrap another one.
+//! Such an agent gets no RPC connection, and the refusal instead of the member list. It is not removed from the member
+//! list, though: members of release 0.5 keep spreading it, and `status` must be able to name it.
+//!
+//! A new server must see an existing cluster, or it would bootstrap another one. An outdated server without a cluster
+//! therefore gets the list, and the list in an outdated agent's reply is merged.
 //!
 //! Only the entry that an agent sends about itself decides, because the stored one may predate its upgrade.
 
@@ -11,6 +13,12 @@ use corediscover_base::protocol::Outdated;
 use super::Swim;
 use crate::interface::Refusal;
 use crate::message::Entry;
+
+/// Whether the sender of these entries is a server without a cluster.
+pub(super) fn could_bootstrap(from: &str, entries: &[Entry]) -> bool {
+    let sender = entries.iter().find(|entry| entry.name == from);
+    sender.is_some_and(|sender| sender.tags.are_of_a_server() && sender.tags.cluster().is_none())
+}
 
 impl Swim {
     /// Reports and returns the refusal if the sender of these entries is too old for this member.
@@ -93,6 +101,16 @@ mod tests {
         assert!(error.contains(&outdated("m1").to_string()), "{error}");
         assert!(old.members.is_empty() && new.members.is_empty());
         assert!(!Join::run(&mut old, &mut new).reports("m1"), "a retry is not reported again");
+    }
+
+    #[test]
+    fn outdated_server_without_a_cluster_learns_of_the_members() {
+        let tags = BTreeMap::from([("role".to_owned(), "consul".to_owned())]);
+        let mut old =
+            Swim::new(Config::default(), "m1".to_owned(), address(1), Tags::try_from(tags).unwrap(), 1);
+        let mut new = member(2, protocol::CURRENT);
+        assert!(Join::run(&mut old, &mut new).reports("m1"));
+        assert!(old.members.get("m2").is_some());
     }
 
     #[test]

@@ -10,6 +10,7 @@ use corediscover_base::rng::{fingerprint, scatter};
 use super::Swim;
 use super::departure::Departure;
 use super::mass_join::Source;
+use super::outdated::could_bootstrap;
 use super::strangers::other_cluster;
 use crate::codec::{MEMBERS_MAX, decode_frame_for, encode_frame, encode_refusal};
 use crate::interface::{Change, Event, JoinFailure, Output, StreamFailure};
@@ -195,6 +196,7 @@ impl Swim {
                 Some(encode_frame(&Frame::Pong { right_name: target == self.name }))
             }
             Ok(Frame::Sync { from, entries }) => match self.refuse_outdated(&from, &entries) {
+                Some(_) if could_bootstrap(&from, &entries) => Some(self.list_as_answer()),
                 Some(outdated) => Some(encode_refusal(&outdated)),
                 None => self.merge(&from, entries).then(|| self.list_as_answer()),
             },

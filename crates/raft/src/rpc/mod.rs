@@ -294,10 +294,13 @@ impl Identity {
                 "{} belongs to cluster {theirs}, but this agent belongs to cluster {ours}",
                 other.name
             ))),
-            _ if other.protocol < protocol::OLDEST_SUPPORTED => Err(RpcError::Outdated {
-                peer: Outdated { name: other.name.clone() },
-                cluster: other.cluster.clone(),
-            }),
+            // A machine whose probe gets no response would bootstrap a second cluster.
+            _ if other.protocol < protocol::OLDEST_SUPPORTED && !other.is_probe() => {
+                Err(RpcError::Outdated {
+                    peer: Outdated { name: other.name.clone() },
+                    cluster: other.cluster.clone(),
+                })
+            }
             _ => Ok(()),
         }
     }

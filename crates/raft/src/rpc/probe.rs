@@ -8,10 +8,18 @@ use corediscover_agent_core::join_address::rpc_address;
 use corediscover_base::names::ClusterId;
 use corediscover_host::tasks::Tasks;
 
-use super::{Connection, Identity, Method, RpcError};
+use super::{Connection, Hello, Identity, Method, RpcError};
 
 /// Timeout for the status request with which [`probe`] checks a machine's cluster.
 const PROBE_WAIT: Duration = Duration::from_secs(2);
+const PROBE_NAME: &str = "probe";
+
+impl Hello {
+    /// Whether the sender runs [`probe`].
+    pub(super) fn is_probe(&self) -> bool {
+        self.node == 0 && self.cluster.is_none() && self.name == PROBE_NAME
+    }
+}
 
 /// Queries the machines at `addresses` (with or without RPC port) for their cluster. Returns `None` if no
 /// responding machine is in a cluster that has committed an entry.
@@ -20,7 +28,7 @@ const PROBE_WAIT: Duration = Duration::from_secs(2);
 /// If an address is invalid.
 pub async fn probe(addresses: &[String], port: u16) -> anyhow::Result<Option<ClusterId>> {
     let tasks = Tasks::default();
-    let requester = Identity::new(0, "probe", None);
+    let requester = Identity::new(0, PROBE_NAME, None);
     for text in addresses {
         let address = rpc_address(text, port)?;
         let connection = match Connection::open(address, &requester, &tasks.spawner()).await {

@@ -40,7 +40,7 @@ impl Handler for Echo {
                 }));
                 Answer::Many(receiver)
             }
-            Method::ReadIndex => std::future::pending().await,
+            Method::ReadIndexHere => std::future::pending().await,
             Method::Read => Answer::One(Ok(Bytes::from(vec![0; RESPONSE_BYTES_MAX + 1]))),
             _ => Answer::One(Err(RemoteError::Failed("no".to_owned()))),
         }
@@ -81,7 +81,8 @@ async fn concurrent_requests_on_one_connection_get_their_own_responses() {
     assert_eq!(error, RpcError::Remote(RemoteError::Failed("no".to_owned())));
     let error = channel.call(Method::Birth, Bytes::new(), WAIT).await.unwrap_err();
     assert!(error.nothing_done(), "{error}");
-    let error = channel.call(Method::ReadIndex, Bytes::new(), Duration::from_millis(20)).await.unwrap_err();
+    let error =
+        channel.call(Method::ReadIndexHere, Bytes::new(), Duration::from_millis(20)).await.unwrap_err();
     assert!(matches!(error, RpcError::Timeout(_)) && !error.nothing_done(), "{error}");
 }
 
@@ -111,10 +112,10 @@ async fn concurrent_split_responses_arrive_intact() {
 }
 
 /// Opens a connection with this protocol version, sends a long request, and returns the first frame of the response.
-async fn first_response(address: SocketAddr, protocol: u32) -> Option<Frame> {
+async fn first_response(address: SocketAddr, name: &str, protocol: u32) -> Option<Frame> {
     let (reader, mut writer) = tokio::net::TcpStream::connect(address).await.unwrap().into_split();
     let mut reader = frame::reader(reader);
-    let hello = Hello { protocol, ..Identity::new(2, "two", None).hello() };
+    let hello = Hello { protocol, ..Identity::new(0, name, None).hello() };
     frame::shake_hands(&mut reader, &mut writer, &hello).await.unwrap();
     let (out, frames) = mpsc::channel(1);
     let body = vec![0; PART_BYTES + 1].into();
@@ -128,14 +129,20 @@ async fn first_response(address: SocketAddr, protocol: u32) -> Option<Frame> {
 #[tokio::test]
 async fn long_responses_are_split() {
     let tasks = Tasks::default();
-    let response = first_response(start(&tasks, None).await, OLDEST_SUPPORTED).await.unwrap();
+    let response = first_response(start(&tasks, None).await, "two", OLDEST_SUPPORTED).await.unwrap();
     assert_eq!((response.kind, response.body.len()), (KIND_MORE, PART_BYTES));
 }
 
 #[tokio::test]
 async fn outdated_client_is_not_served() {
     let tasks = Tasks::default();
-    assert_eq!(first_response(start(&tasks, None).await, OLDEST_SUPPORTED - 1).await, None);
+    assert_eq!(first_response(start(&tasks, None).await, "two", OLDEST_SUPPORTED - 1).await, None);
+}
+
+#[tokio::test]
+async fn outdated_machine_can_still_probe_for_a_cluster() {
+    let tasks = Tasks::default();
+    assert!(first_response(start(&tasks, None).await, "probe", OLDEST_SUPPORTED - 1).await.is_some());
 }
 
 #[tokio::test]

@@ -99,7 +99,7 @@ fn members(states: &[(&str, MemberStatus)]) -> MemberList {
         name: (*name).to_owned(),
         address: "10.0.0.7".parse().unwrap(),
         port: 8301,
-        tags: [("role", "consul"), ("id", name)]
+        tags: [("role", "consul"), ("id", name), ("protocol", "15")]
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .into(),
         status: *status,
