@@ -19,10 +19,6 @@ use std::path::Path;
 /// The path of a program from conda-forge.
 pub(crate) fn conda_program(name: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/clients/bin").join(name);
-    assert!(
-        path.exists(),
-        "{} is missing: `make test-all` installs it and runs this test",
-        path.display()
-    );
+    assert!(path.exists(), "{} is missing: `make test-all` installs it and runs this test", path.display());
     path.display().to_string()
 }
