@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Context as _;
 use corediscover_base::domain::{Domain, DomainError};
@@ -14,7 +14,7 @@ use corediscover_host::process::successor_can_take_over;
 use corediscover_host::tasks::{StopRequest, Tasks};
 use corediscover_provision::model::in_force::VARIABLE;
 use corediscover_provision::model::proxy::{HAND_OVER_VARIABLE, IPV6_VARIABLE, ONLY_ROUTES_VARIABLE};
-use corediscover_proxy::{Options, Routing, Settings};
+use corediscover_proxy::{Routing, Settings};
 use tokio::sync::Notify;
 
 use super::acme_flags::ClusterAcmeFlags;
@@ -115,17 +115,24 @@ pub(crate) fn run(mut args: Args) -> anyhow::Result<u8> {
     };
     let hands_over = args.hand_over && !is_temporary;
     let launcher = if hands_over { Vec::new() } else { corediscover_lock::ending_with_us() };
-    let settings = Settings { site, image: args.image, folder: dir.clone(), launcher, options };
-    let mut options = Options::default();
-    options.routing = if args.only_routes { Routing::OnlyTags } else { Routing::NamesAndTags };
-    (options.acme, options.ipv6) = (acme, args.ipv6);
-    let is_restarting = options.is_restarting.clone();
+    let is_restarting = Arc::<AtomicBool>::default();
+    let settings = Settings {
+        site,
+        image: args.image,
+        folder: dir.clone(),
+        launcher,
+        options,
+        routing: if args.only_routes { Routing::OnlyTags } else { Routing::NamesAndTags },
+        acme,
+        ipv6: args.ipv6,
+        is_restarting: is_restarting.clone(),
+    };
     let ended = block_on(async {
         let tasks = Tasks::default();
         let reread = Arc::new(Notify::new());
         let hangup = Arc::clone(&reread);
         let stop_request = signals::stop_request(move || hangup.notify_one())?;
-        tasks.start("proxy", corediscover_proxy::serve(settings, options, client, reread, tasks.spawner()));
+        tasks.start("proxy", corediscover_proxy::run(settings, client, reread, tasks.spawner()));
         let stop = async {
             if stop_request.await == StopRequest::Interrupt && hands_over {
                 is_restarting.store(successor_can_take_over().await, Ordering::SeqCst);

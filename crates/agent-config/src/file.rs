@@ -90,7 +90,7 @@ impl Reader<'_> {
             }
             _ if !item.asks_for_something() => {}
             Support::NoEffect => self.without_effect.push(name),
-            Support::Protects(reason) | Support::NotSupported(reason) => {
+            Support::NotSupported(reason) => {
                 self.error(item, &format!("{name} is not supported: {reason}"));
             }
         }

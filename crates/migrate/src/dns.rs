@@ -11,7 +11,6 @@ const NAMES_MAX: usize = 50;
 
 /// The DNS server of an agent.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct DnsServer {
     /// `None` if the agent serves DNS to no other machine.
     pub address: Option<SocketAddr>,

@@ -30,7 +30,6 @@ const NOT_FOUND: u16 = 404;
 
 /// The sources of routes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Routing {
     /// Every service is served under its name, and tags add routes.
     #[default]

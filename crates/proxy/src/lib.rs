@@ -55,12 +55,6 @@ pub struct Settings {
     pub launcher: Vec<String>,
     /// Query parameters for all requests to the agent.
     pub options: Vec<(String, String)>,
-}
-
-/// The choices beyond [`Settings`].
-#[derive(Debug, Clone, Default)]
-#[non_exhaustive]
-pub struct Options {
     pub routing: Routing,
     /// A change to the cluster's ACME settings.
     pub acme: SettingsChange,
@@ -82,36 +76,8 @@ pub async fn run(
     reread: Arc<Notify>,
     spawner: Spawner,
 ) -> anyhow::Result<()> {
-    run_with(settings, Routing::NamesAndTags, SettingsChange::default(), client, reread, spawner).await
-}
-
-/// Like [`run`], with a choice of routes, and with a change to the cluster's ACME settings.
-///
-/// # Errors
-/// As for [`run`].
-pub async fn run_with(
-    settings: Settings,
-    routing: Routing,
-    acme: SettingsChange,
-    client: Client,
-    reread: Arc<Notify>,
-    spawner: Spawner,
-) -> anyhow::Result<()> {
-    serve(settings, Options { routing, acme, ..Options::default() }, client, reread, spawner).await
-}
-
-/// Like [`run`], with all choices.
-///
-/// # Errors
-/// As for [`run`].
-pub async fn serve(
-    settings: Settings,
-    options: Options,
-    client: Client,
-    reread: Arc<Notify>,
-    spawner: Spawner,
-) -> anyhow::Result<()> {
-    let Options { routing, acme, ipv6, is_restarting } = options;
+    let Settings { routing, ipv6, .. } = settings;
+    let (acme, is_restarting) = (settings.acme.clone(), settings.is_restarting.clone());
     // Each service needs a connection to the agent.
     descriptors::raise_limit();
     let dir = settings.folder.display().to_string();

@@ -2,7 +2,6 @@
 
 /// A setting of a container that would affect more than that container.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
-#[non_exhaustive]
 pub enum Violation {
     /// The message omits the URL, which may contain a password.
     #[error("its check would connect to an address or port that is not the container's")]

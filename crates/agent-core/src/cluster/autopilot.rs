@@ -17,7 +17,6 @@ use super::{NoLeader, ProposeError};
 
 /// A request to the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Order {
     /// Report on the servers.
     Report,

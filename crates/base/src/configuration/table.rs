@@ -9,9 +9,6 @@ pub enum Support {
     NoEffect,
     /// The key is rejected at startup, with this reason.
     NotSupported(&'static str),
-    /// An unsupported security setting, rejected with this reason. Release 0.1 accepted it, so an agent whose
-    /// data directory is from that release still starts.
-    Protects(&'static str),
 }
 
 /// Keys and their level of support. Nested keys are written as dotted paths.

@@ -23,7 +23,6 @@ const FILE_OVERHEAD_BYTES: usize = 128;
 
 /// The rows that a command may add to a table of limited size.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub enum Addition {
     Units(usize),
     PreparedQuery(Box<PreparedQuery>),

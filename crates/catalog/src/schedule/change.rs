@@ -26,7 +26,6 @@ const ID_BYTES_MAX: usize = 128;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all_fields = "PascalCase", deny_unknown_fields)]
-#[non_exhaustive]
 pub enum Change {
     Put(Box<Submission>),
     SetState {

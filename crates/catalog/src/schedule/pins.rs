@@ -26,7 +26,6 @@ pub type Marker = uuid::Uuid;
 /// The markers of a machine. Executors of release 0.3 report none.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-#[non_exhaustive]
 pub struct Markers {
     /// The marker in the executor's state directory.
     pub system: Option<Marker>,
@@ -44,7 +43,6 @@ impl Markers {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-#[non_exhaustive]
 pub struct Pin {
     /// The name and the machine-id must match too, because a cloned disk has the same markers.
     pub node: String,
@@ -59,7 +57,6 @@ pub struct Pin {
 /// A pin, in the form that the API returns.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-#[non_exhaustive]
 pub struct PinView {
     pub node: String,
     /// The reason why the machine or its data is not available.

@@ -16,7 +16,6 @@ use super::rows::SignedUnit;
 use super::{EXTENDED_PROTOCOL, PROTOCOL, Schedule};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum ScheduleQuery {
     Overview,
     /// The unit files with these names, as far as they exist.
@@ -45,7 +44,6 @@ impl ScheduleQuery {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum ScheduleRows {
     Overview(Box<Overview>),
     Units(Vec<Arc<SignedUnit>>),

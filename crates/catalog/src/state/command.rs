@@ -20,7 +20,6 @@ use crate::acme::{AcmeCommand, TOKENS_PROTOCOL};
 
 /// One change to the catalog. The only input of [`super::Catalog::apply`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Command {
     /// The first leader of a new cluster records the cluster's id.
     ClusterBorn {
@@ -199,7 +198,6 @@ pub enum Reply {
 /// Why a command was rejected. A rejected command changes nothing, but other commands in the same batch may
 /// have.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum CatalogError {
     /// The node name belongs to another agent that is alive.
     #[error(

@@ -25,7 +25,6 @@ const BYTES_TOGETHER_MAX: usize = 4 << 20;
 
 /// A read that only servers can serve.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum ServerQuery {
     /// A KV read.
     Keys(KvQuery),
@@ -83,7 +82,6 @@ pub enum Awaited<'a> {
 
 /// The rows that a read found.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum ServerRows {
     /// Response to [`ServerQuery::Keys`] and [`ServerQuery::Locks`].
     Keys(KvRows),

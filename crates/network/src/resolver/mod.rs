@@ -111,7 +111,7 @@ fn explain(error: std::io::Error) -> anyhow::Result<UdpSocket> {
     if error.kind() == ErrorKind::PermissionDenied {
         return Err(fault(
             format!("{UNIT} is from an earlier release and may not listen on port 53, {effect}"),
-            "run `corediscover fleet up` again, or install the unit that `corediscover units --network` writes",
+            "install the unit that `corediscover units --network` writes",
         ));
     }
     Err(fault(

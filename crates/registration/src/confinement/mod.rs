@@ -25,7 +25,6 @@ use crate::{DesiredService, Ownership, Registered, Remark, Rules, Service, appli
 
 /// The restrictions that `-trust` lifts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Trust {
     /// Checks may connect to any address, follow any redirect, and run scripts.
     pub checks: bool,
@@ -35,7 +34,6 @@ pub struct Trust {
 
 /// The content and the security mode of a registry.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct RegistryState {
     pub registered: Registered,
     pub mode: SecurityMode,

@@ -14,7 +14,6 @@ const FIELDS_MAX: usize = 32;
 
 /// The reason why a value was not decoded. Each message continues a sentence about that value.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum PackedError {
     #[error("exceeds the limit of {} MiB", BYTES_MAX >> 20)]
     TooLong,

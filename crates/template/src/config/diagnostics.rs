@@ -42,7 +42,7 @@ impl Diagnostics {
                     self.without_effect.push(name);
                     Ok(())
                 }
-                Row::Key(name, Support::NotSupported(reason) | Support::Protects(reason)) => {
+                Row::Key(name, Support::NotSupported(reason)) => {
                     Err(format!("{name} is not supported: {reason}"))
                 }
             };

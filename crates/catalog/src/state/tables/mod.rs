@@ -157,14 +157,12 @@ macro_rules! tables {
 
         /// Identifies a registered table.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        #[non_exhaustive]
         pub enum TableName {
             $(#[doc = concat!("`", stringify!($field), "`")] $table,)*
         }
 
         /// A change to one registered table.
         #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-        #[non_exhaustive]
         pub enum TableCommand {
             $(#[doc = concat!("A change to `", stringify!($field), "`.")] $table(<$table as Table>::Command),)*
         }

@@ -18,7 +18,6 @@ const NAMED_MAX: usize = 3;
 
 /// The settings of an agent that matter when it is a server.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ServerSettings {
     /// Whether the operator has set `server = true`.
     pub is_preferred: bool,
@@ -55,7 +54,6 @@ impl ServerSettings {
 
 /// A reason, known to a client itself, why other agents would not accept it as a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Obstacle {
     /// It has no certificate that is valid for a server.
     Certificate,
