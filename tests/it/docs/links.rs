@@ -9,13 +9,6 @@ use regex::Regex;
 use super::{documents, files, inline_code, root};
 use crate::manual::page;
 
-/// The pages that release 0.3 names in its messages. Such binaries stay in use, so the pages must stay too.
-const PRINTED_BY_RELEASES: &str = r#"
-    docs/acls.md docs/fleet.md docs/migrate.md docs/templates.md docs/upgrading.md
-    "Giving a running cluster a key" in docs/security.md
-    "Switching ACLs on" in docs/security.md
-"#;
-
 /// Returns the targets of a page's links and images, except for those on other sites.
 fn links(text: &str) -> Vec<String> {
     let targets = Parser::new_ext(text, Options::ENABLE_TABLES).filter_map(|event| match event {
@@ -78,7 +71,7 @@ fn pages_and_sections_in_messages_and_comments_exist() {
     let continuation = Regex::new(r"\\\n\s*").unwrap();
     let reference =
         Regex::new(r#"(?:"([^"\\\n]+)\\?" in `?)?(docs/[a-z-]+\.md)(?:#([a-z0-9_-]+))?"#).unwrap();
-    let mut text = PRINTED_BY_RELEASES.to_owned();
+    let mut text = String::new();
     for path in files(&["src", "crates", "templates", "units", "packaging", "examples", "benches"]) {
         let content = String::from_utf8_lossy(&std::fs::read(path).unwrap()).into_owned();
         if content.contains("docs/") {

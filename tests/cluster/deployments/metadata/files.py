@@ -20,11 +20,11 @@ CAPABILITY = struct.pack("<5I", 0x02000001, 1 << 10, 0, 0, 0)
 LOCAL = ("trusted.", "security.selinux")
 
 
-def paths():
+def paths() -> list[Path]:
     return [Path("."), *sorted(Path(".").rglob("*"))]
 
 
-def create():
+def create() -> None:
     os.makedirs("tree/shared")
     for name in ["acl", "capable", "setuid", "tagged", "shared/plain"]:
         Path("tree", name).write_text(name)
@@ -46,7 +46,7 @@ def create():
         os.utime(path, ns=(time, time), follow_symlinks=False)
 
 
-def metadata(path):
+def metadata(path: Path) -> dict[str, object]:
     found = path.lstat()
     is_file = stat.S_ISREG(found.st_mode)
     names = [name for name in os.listxattr(path, follow_symlinks=False) if not name.startswith(LOCAL)]
