@@ -132,16 +132,14 @@ impl Registry for Consul {
             };
             (id, held)
         });
-        let mut state = RegistryState::default();
-        state.mode = mode;
         self.is_secured.store(mode == SecurityMode::On, Ordering::Relaxed);
-        state.check_services =
+        let check_services =
             checks.iter().map(|(id, check)| (id.clone(), check.service_id.clone())).collect();
         let checks = checks
             .into_iter()
             .map(|(id, check)| (id, RegisteredCheck { status: check.status, notes: check.notes }));
-        state.registered = Registered { services: services.collect(), checks: checks.collect() };
-        Ok(state)
+        let registered = Registered { services: services.collect(), checks: checks.collect() };
+        Ok(RegistryState { registered, mode, check_services })
     }
 
     fn token_replacements(&self) -> u64 {

@@ -19,9 +19,7 @@ pub trait Registry: Send + Sync {
 
     /// Like [`Registry::registered`], with the data that secure mode needs. By default, a registry is not secured.
     async fn state(&self) -> anyhow::Result<RegistryState> {
-        let mut state = RegistryState::default();
-        state.registered = self.registered().await?;
-        Ok(state)
+        Ok(RegistryState { registered: self.registered().await?, ..RegistryState::default() })
     }
 
     /// Executes a command; repeating it is harmless.

@@ -85,10 +85,12 @@ impl ClusterNode {
         let key_store = KeyStore::open(&settings, site.disk.clone(), known)?;
         let role =
             disk::startup_role(&*site.disk, settings.data_dir.as_deref(), settings.server, &incarnation)?;
-        let mut server_settings = ServerSettings::default();
-        // With a bootstrap through etcd, the election has set `server`, and not the operator.
-        server_settings.is_preferred = settings.server && matches!(how, Birth::ByGossip);
-        server_settings.issues_certificates = settings.connect.issues_certificates;
+        let server_settings = ServerSettings {
+            // With a bootstrap through etcd, the election has set `server`, and not the operator.
+            is_preferred: settings.server && matches!(how, Birth::ByGossip),
+            issues_certificates: settings.connect.issues_certificates,
+            ..ServerSettings::default()
+        };
         if role.server != settings.server {
             tracing::info!(
                 server = role.server,

@@ -184,8 +184,7 @@ fn drained_table(overview: &Overview, files: &BTreeMap<String, SignedUnit>, node
         // Machines report their markers only after the first pinned unit has been submitted.
         let system =
             (overview.pinnable.is_empty() || overview.pinnable.contains(node)).then_some(Marker::nil());
-        let mut markers = Markers::default();
-        markers.system = system;
+        let markers = Markers { system, ..Markers::default() };
         let report = Arc::new(Report {
             machine_id: view.machine_id.clone(),
             metadata: view.metadata.clone(),

@@ -61,11 +61,10 @@ fn counts_agree_and_failing_checks_have_their_output_in_every_view() {
         ("service", Some("db"), &["0 of 1 instance healthy", "no space left"]),
         ("dns", None, &["2 of 4 instances", "404 Not Found", "no space left"]),
         ("changes", None, &["ready of web on a is still critical 404 Not Found"]),
-        // These are the URLs of release 0.2.
-        ("nodes", None, &["1 of 3 machines healthy"]),
-        ("node", Some("m1"), &["Role leader", "Gossip alive at", "1 of 1 instance healthy"]),
-        ("gossip", None, &["1 of 1 member alive", "Round trip Protocol"]),
-        ("servers", None, &["1 of 1 desired", "Term", "m1 up leader 0"]),
+        ("machines", None, &["1 of 3 machines healthy"]),
+        ("machine", Some("m1"), &["Role leader", "Gossip alive at", "1 of 1 instance healthy"]),
+        ("machines", None, &["1 of 1 member alive", "Round trip Protocol"]),
+        ("machines?show=servers", None, &["1 of 1 desired", "Term", "m1 up leader 0"]),
     ] {
         page.view(view, item, "");
         page.shows(texts);
@@ -125,7 +124,7 @@ fn views_do_not_call_a_cluster_healthy_or_empty_if_acls_hide_it() {
         "1 of 1 machine healthy, as far as you have permission to see",
         "a healthy no agent 1 of 1",
     ]);
-    page.view("servers", None, "need a token with operator:read");
+    page.view("machines?show=servers", None, "need a token with operator:read");
     page.view("machine", Some("m1"), "that you have permission to see");
     page.view("service", Some("db"), "that you have permission to see");
     page.view("overview", None, no_checks);
@@ -141,7 +140,7 @@ fn shows_a_dead_server_and_its_replacement_and_then_the_loss_of_the_leader() {
     let mut dead = machines.remove(follower(&machines, 3));
     let mut page = page_of(&machines[0], "");
     page.shows(&["Machines 4 of 4 healthy", "Servers 3 of 3 up", "All checks pass"]);
-    page.view("servers", None, "3 of 3 desired");
+    page.view("machines?show=servers", None, "3 of 3 desired");
     assert_eq!(page.value("document.querySelectorAll('.servers tbody tr').length"), Ok(json!(3)));
     dead.kill();
     page.until(&format!("{MAIN}.textContent.includes('Last: m4 became a server')"));

@@ -134,7 +134,7 @@ fn every_view_escapes_hostile_names_and_is_accessible() {
         ("key", Some(HOSTILE), "Locked by"),
         ("new-key", Some(HOSTILE), "New key"),
         ("sessions", None, SHOWN),
-        ("servers", None, "A server that is dead for 30s"),
+        ("machines?show=servers", None, "A server that is dead for 30s"),
         ("changes", None, "is critical"),
         ("dns", None, SHOWN),
         ("dns", Some(HOSTILE), SHOWN),
@@ -269,7 +269,7 @@ fn works_behind_a_path_prefix_proxy_and_recovers_from_502() {
     page.view("services", None, "/consul/v1/agent/service/register");
     assert!(machine.put("/v1/kv/app/mode", "on"));
     page.view("key", Some("app/mode"), "Last change");
-    page.view("servers", None, "A server that is dead for 30s");
+    page.view("machines?show=servers", None, "A server that is dead for 30s");
     page.value("window.isAway = true").unwrap();
     page.until("document.querySelector('#trouble').textContent.includes('has not responded')");
     let is_kept = format!("{MAIN}.textContent.includes('A server that is dead for 30s')");
@@ -284,7 +284,7 @@ fn polling_view_detects_an_unresponsive_agent() {
     let machine = started(&["-dev"]);
     let mut page = page_of(&machine, "services");
     page.until("document.querySelector('h1')");
-    page.view("servers", None, "A server that is dead for 30s");
+    page.view("machines?show=servers", None, "A server that is dead for 30s");
     page.value(HANG_REQUESTS).unwrap();
     page.until("document.querySelector('#trouble').textContent.includes('has not responded')");
 }

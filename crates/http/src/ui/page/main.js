@@ -46,11 +46,6 @@ const VIEWS = {
     [`new-${kind.one}`, [aclForm(kind, 'new'), 'ACLs']],
     [`edit-${kind.one}`, [aclForm(kind, 'edit'), 'ACLs']],
   ])),
-  // Bookmarks may have the URLs of release 0.2.
-  nodes: [machines, 'Machines'],
-  node: [machine, 'Machines'],
-  gossip: [machines, 'Machines'],
-  servers: [(parent, item) => machines(parent, item, new URLSearchParams({ show: 'servers' })), 'Machines'],
 };
 
 const main = document.querySelector('main');

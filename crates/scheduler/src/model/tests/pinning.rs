@@ -16,8 +16,7 @@ const PINNED: &str = "Pinned=true\n[Unit]\nAfter=docker.service";
 
 fn report(node: &str, disks: [u128; 2]) -> Arc<Report> {
     let [system, docker] = disks.map(|number| Some(Marker::from_u128(number)));
-    let mut markers = Markers::default();
-    (markers.system, markers.docker) = (system, docker);
+    let markers = Markers { system, docker, podman: None };
     Arc::new(Report { machine_id: node.into(), markers, ..Report::default() })
 }
 
