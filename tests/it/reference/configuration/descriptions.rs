@@ -128,7 +128,7 @@ pub(super) fn keys_with(wanted: Support) -> Vec<String> {
 
 fn unsupported_section() -> String {
     let rows = KEYS.iter().filter_map(|(name, support)| match support {
-        Support::NotSupported(reason) | Support::Protects(reason) => {
+        Support::NotSupported(reason) => {
             let (first, rest) = reason.split_at(1);
             Some(row(&[format!("`{name}`"), format!("{}{rest}.", first.to_uppercase())]))
         }

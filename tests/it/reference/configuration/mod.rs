@@ -119,7 +119,7 @@ fn support_levels_match_the_parser() {
         let is_right = match support {
             Support::Works => accepted.iter().any(|fragment| !does_nothing(fragment)),
             Support::NoEffect => errors.is_empty() && accepted.iter().all(does_nothing),
-            Support::NotSupported(_) | Support::Protects(_) => {
+            Support::NotSupported(_) => {
                 accepted.into_iter().all(|fragment| does_nothing(&fragment) || is_refused(fragment))
             }
         };
