@@ -40,7 +40,7 @@ impl Handler for Echo {
                 }));
                 Answer::Many(receiver)
             }
-            Method::ReadIndexHere => std::future::pending().await,
+            Method::ReadIndex => std::future::pending().await,
             Method::Read => Answer::One(Ok(Bytes::from(vec![0; RESPONSE_BYTES_MAX + 1]))),
             _ => Answer::One(Err(RemoteError::Failed("no".to_owned()))),
         }
@@ -77,12 +77,11 @@ async fn concurrent_requests_on_one_connection_get_their_own_responses() {
     });
     futures_util::future::join_all(calls).await;
     assert_eq!(channel.call(Method::Status, Bytes::new(), WAIT).await.unwrap(), "two");
-    let error = channel.call(Method::ReadIndex, Bytes::new(), WAIT).await.unwrap_err();
+    let error = channel.call(Method::Order, Bytes::new(), WAIT).await.unwrap_err();
     assert_eq!(error, RpcError::Remote(RemoteError::Failed("no".to_owned())));
     let error = channel.call(Method::Birth, Bytes::new(), WAIT).await.unwrap_err();
     assert!(error.nothing_done(), "{error}");
-    let error =
-        channel.call(Method::ReadIndexHere, Bytes::new(), Duration::from_millis(20)).await.unwrap_err();
+    let error = channel.call(Method::ReadIndex, Bytes::new(), Duration::from_millis(20)).await.unwrap_err();
     assert!(matches!(error, RpcError::Timeout(_)) && !error.nothing_done(), "{error}");
 }
 
