@@ -105,6 +105,8 @@ fn server_that_skips_release_0_5_damages_neither_the_cluster_nor_its_data() {
     restart(&mut cluster, 0, Release::New);
     wait_for_refusals(&cluster.machines[0], "m2", 1);
     eventually(TIMEOUT, "`status` names m3", || names(&cluster.machines[0], "status", "m3").then_some(()));
+    let (_, status, _) = cluster.machines[0].command(&["status"]);
+    assert!(status.contains("first install 0.5 on the other servers"), "{status}");
     write_key(&cluster.machines[1]);
     assert_log_is_not_flooded(&cluster.machines[0], "m2");
 

@@ -105,7 +105,10 @@ impl fmt::Display for Disagreement {
             Self::StuckLearner(name) => {
                 write!(f, "{name} cannot become a voter, because the leader cannot replicate the log to it")
             }
-            Self::Outdated(member) => member.fmt(f),
+            Self::Outdated(member) => write!(
+                f,
+                "{member}. If most servers are that old, they are the quorum, so first install 0.5 on the other servers"
+            ),
             Self::Acls(problem) => problem.fmt(f),
             Self::CutOff(found) => f.write_str(&found.text),
             Self::FewServers { machines, voters } => write!(
