@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use std::process::{ChildStdin, Stdio};
 use std::sync::mpsc::{Receiver, channel};
+use std::time::Instant;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -94,6 +95,8 @@ impl Page {
         for domain in ["Page", "Runtime", "Log", "Accessibility"] {
             page.call(&format!("{domain}.enable"), json!({}));
         }
+        // The browser has a second tab. A page behind it draws no frames, so scripts that wait for one would never end.
+        page.call("Emulation.setFocusEmulationEnabled", json!({ "enabled": true }));
         page
     }
 
@@ -114,8 +117,10 @@ impl Page {
         }
         let text = format!("{request}\0");
         self.requests.write_all(text.as_bytes()).map_err(|error| format!("{MISSING}: {error}"))?;
+        // Events arrive on the same pipe, and must not extend the wait.
+        let start = Instant::now();
         loop {
-            let answer = self.answers.recv_timeout(TIMEOUT);
+            let answer = self.answers.recv_timeout(TIMEOUT.saturating_sub(start.elapsed()));
             let mut answer = answer.map_err(|error| format!("{MISSING}: {error}"))?;
             if answer["id"] == self.last {
                 let error = &answer["error"];
