@@ -3,7 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::os::fd::AsFd as _;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, ensure};
 use corediscover_host::hint::fault;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::termios::{OptionalActions, Winsize, isatty, tcgetwinsize};
@@ -103,6 +103,7 @@ impl Connection {
         let unblocked = NonBlockingGuard::new(&self.session);
         let mut buffer = vec![0; CHUNK_BYTES];
         let mut typed: Vec<u8> = Vec::new();
+        let mut is_closed = false;
         loop {
             let mut moved = false;
             if let Some(count) = ready(channel.read(&mut buffer))?
@@ -121,8 +122,9 @@ impl Connection {
                 break;
             }
             // libssh2 cannot close the channel while a packet is only partly sent.
-            if is_cancelled() && !directions(&self.session).contains(PollFlags::OUT) {
-                bail!("the command was interrupted");
+            if !directions(&self.session).contains(PollFlags::OUT) {
+                ensure!(!is_cancelled(), "the command was interrupted");
+                ensure!(!is_closed, "the terminal was closed");
             }
             if moved {
                 continue;
@@ -139,9 +141,8 @@ impl Connection {
             if !ready_to[1].revents().is_empty() {
                 // Read directly: poll does not see data in the standard library's buffer.
                 let count = rustix::io::read(&stdin, &mut buffer).context("cannot read from the terminal")?;
-                if count == 0 {
-                    ready(channel.send_eof().map_err(Into::into))?;
-                }
+                // A raw terminal's input ends only with a hangup. No SIGHUP arrives if the session's leader ignores it.
+                is_closed = count == 0;
                 typed.extend_from_slice(&buffer[..count]);
             }
             let now = window();

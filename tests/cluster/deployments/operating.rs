@@ -157,10 +157,12 @@ fn terminal_reports_how_its_command_has_ended(project: &Project, machines: &[Mac
 
 fn interrupted_run_leaves_nothing_behind(project: &Project, machines: &[Machine]) {
     let run = r#"corediscover app --timeout 1m run web sh -c "trap exit TERM; echo ready; sleep 1d & wait""#;
-    // Killing script(1) closes its terminal.
-    for (command, signal) in
-        [(format!("env {run}"), "INT"), (format!("script -qec '{run}' /dev/null"), "KILL")]
-    {
+    // Killing script(1) closes its terminal. If its shell ignores the hangup, the command gets no signal.
+    for (command, signal) in [
+        (format!("env {run}"), "INT"),
+        (format!("env --default-signal=HUP script -qec '{run}' /dev/null"), "KILL"),
+        (format!("env --ignore-signal=HUP script -qec '{run}; exit' /dev/null"), "KILL"),
+    ] {
         project.run_until_ready_and_kill(&command, signal);
         until_ok(TIMEOUT, || {
             let mut left = project.run("corediscover fleet list-unit-files");
