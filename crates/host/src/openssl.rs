@@ -8,7 +8,10 @@ const OPENSSL_INIT_NO_LOAD_CONFIG: u64 = 0x80;
 /// use of OpenSSL or libssh2, because OpenSSL decides only once whether to read the file.
 #[expect(unsafe_code, reason = "no safe wrapper has this option")]
 pub fn init() -> anyhow::Result<()> {
-    if cfg!(target_feature = "crt-static") {
+    // The tests link a static binary from crates that were compiled without `crt-static`, so `cfg!` cannot tell.
+    // SAFETY: The function only reads the auxiliary vector, and accepts any key.
+    let has_dynamic_linker = unsafe { nix::libc::getauxval(nix::libc::AT_BASE) } != 0;
+    if !has_dynamic_linker {
         // Without NO_ATEXIT, OpenSSL would free its state at exit while the thread of a jump host still uses it.
         let options = OPENSSL_INIT_NO_LOAD_CONFIG | openssl_sys::OPENSSL_INIT_NO_ATEXIT;
         // SAFETY: OpenSSL allows a null pointer for the settings, and repeated calls from any thread.
