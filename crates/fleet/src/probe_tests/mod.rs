@@ -99,6 +99,18 @@ fn missing_files_and_commands_leave_the_facts_empty() {
 }
 
 #[test]
+fn a_resolver_counts_as_running_while_it_restarts() {
+    for (job, is_running) in [("restart", true), ("start", true), ("stop", false)] {
+        let change = format!(
+            r#"echo 'case $1 in is-active) exit 3 ;; list-jobs) echo "7 $3 {job} running" ;; esac' | fake bin/systemctl"#
+        );
+        let mut facts = formation::Facts::default();
+        facts.read(&run_with_noise(formation::SCRIPT, &change));
+        assert_eq!(facts.resolved, is_running, "{job}");
+    }
+}
+
+#[test]
 fn the_settings_in_force_are_read() {
     let state = settings::State::read(&run_with_noise(settings::SCRIPT, "")).unwrap();
     assert_eq!((&*state.program, state.has_file, state.now.dns_port.number()), ("/x", true, 8601));

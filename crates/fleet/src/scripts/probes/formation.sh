@@ -8,7 +8,7 @@ field boot-id; cat /proc/sys/kernel/random/boot_id
 field systemd; systemctl --version 2>/dev/null
 [ -e /sys/fs/selinux/enforce ] && field selinux
 { [ -x /usr/sbin/haproxy ] || has haproxy; } && field haproxy
-systemctl is-active --quiet systemd-resolved.service && field resolved
+is_running systemd-resolved.service && field resolved
 
 # The container engine. Docker's socket may be a link to Podman's.
 engine=

@@ -19,7 +19,7 @@ has dockerd && field dockerd
 systemctl is-active --quiet snap.docker.dockerd.service && field snap-docker
 # The saved file stays until start-resolver.sh has run. apt starts the resolver, but not D-Bus.
 saved=/run/corediscover-resolv.conf
-[ ! -e $saved ] && [ ! -L $saved ] && systemctl is-active --quiet systemd-resolved.service && field resolved
+[ ! -e $saved ] && [ ! -L $saved ] && is_running systemd-resolved.service && field resolved
 has_unit systemd-resolved.service && field resolved-unit
 { grep -qs '^nameserver[[:space:]]*127\.0\.0\.5[34]' /etc/resolv.conf || grep -qs '^hosts:[^#]*resolve' /etc/nsswitch.conf; } &&
   field uses-resolved
