@@ -8,7 +8,7 @@ const OPENSSL_INIT_NO_LOAD_CONFIG: u64 = 0x80;
 /// use of OpenSSL or libssh2, because OpenSSL decides only once whether to read the file.
 #[expect(unsafe_code, reason = "no safe wrapper has this option")]
 pub fn init() -> anyhow::Result<()> {
-    // The tests link a static binary from crates that were compiled without `crt-static`, so `cfg!` cannot tell.
+    // This is checked at run time, because the crates of the tests' static binary are compiled without `crt-static`.
     // SAFETY: The function only reads the auxiliary vector, and accepts any key.
     let has_dynamic_linker = unsafe { nix::libc::getauxval(nix::libc::AT_BASE) } != 0;
     if !has_dynamic_linker {
