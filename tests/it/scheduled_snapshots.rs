@@ -142,7 +142,7 @@ fn serve_s3(stream: &TcpStream) -> std::io::Result<String> {
     } else if is_in_host && request.starts_with("GET ") {
         (404, "<Error><Code>NoSuchKey</Code></Error>")
     } else if has_key("id") || (has_key("writer") && request.starts_with("PUT ")) {
-        (200, r#"<ListBucketResult xmlns="http://s3.amazonaws.com/doc/2006-03-01/"></ListBucketResult>"#)
+        (200, "<ListBucketResult xmlns='http://doc.s3.amazonaws.com/2006-03-01'></ListBucketResult>")
     } else {
         (403, "<Error><Code>AccessDenied</Code></Error>")
     };

@@ -12,7 +12,7 @@ use corediscover_host::web;
 use md5::{Digest as _, Md5};
 use percent_encoding::percent_decode_str;
 use reqwest::RequestBuilder;
-use rusty_s3::actions::ListObjectsV2;
+use rusty_s3::actions::{ListObjectsV2, ListObjectsV2Response};
 use rusty_s3::{Credentials, S3Action as _, UrlStyle};
 use url::Url;
 
@@ -182,7 +182,7 @@ impl Bucket {
         action.with_prefix(prefix);
         action.with_max_keys(10);
         let (_, body) = send(self.client.get(action.sign(SIGNATURE_LIFETIME))).await?;
-        let page = ListObjectsV2::parse_response(&body).context("cannot parse the list of objects")?;
+        let page = parse_listing(&body)?;
         Ok(page.contents.is_empty() && page.next_continuation_token.is_none_or(|token| token.is_empty()))
     }
 
@@ -255,7 +255,7 @@ impl Bucket {
                 action.with_continuation_token(token);
             }
             let (_, body) = send(self.client.get(action.sign(SIGNATURE_LIFETIME))).await?;
-            let page = ListObjectsV2::parse_response(&body).context("cannot parse the list of objects")?;
+            let page = parse_listing(&body)?;
             snapshots.extend(page.contents.iter().filter_map(|object| {
                 let key = percent_decode_str(&object.key).decode_utf8_lossy();
                 names::parse(key.strip_prefix(prefix)?, names::ENCRYPTED, object.size.unwrap_or_default())
@@ -273,6 +273,13 @@ impl Bucket {
         let url = self.signer.delete_object(Some(&self.credentials), &key).sign(SIGNATURE_LIFETIME);
         send(self.client.delete(url)).await.map(drop)
     }
+}
+
+/// Google Cloud Storage uses another XML namespace than S3, and the parser accepts only that of S3.
+fn parse_listing(body: &str) -> anyhow::Result<ListObjectsV2Response> {
+    let body =
+        body.replacen("http://doc.s3.amazonaws.com/2006-03-01", "http://s3.amazonaws.com/doc/2006-03-01/", 1);
+    ListObjectsV2::parse_response(&body).context("cannot parse the list of objects")
 }
 
 /// Returns whether the response has an `ETag`, and its body. Errors omit the URL, whose signature permits the request.
