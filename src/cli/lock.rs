@@ -23,7 +23,7 @@ pub(crate) struct Args {
     /// Give up if the lock is not acquired within this time, such as 10s; 0 waits forever.
     #[arg(long = "try", alias = "timeout", value_name = "TIME")]
     time_max: Option<String>,
-    /// Exit with status 2 instead of 0 if the command fails.
+    /// Exit with status 2 instead of 0 if the command fails. This is the default, except when invoked as `consul`.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     child_exit_code: Option<bool>,
     /// Number of retries, one second apart, when the servers do not respond.
@@ -91,7 +91,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
         session_name: &name,
         command: line(words, args.shell),
         timeout: time_max.map(Duration::from_nanos),
-        child_exit_code: args.child_exit_code == Some(true),
+        child_exit_code: args.child_exit_code.unwrap_or(!output.is_consul()),
         pass_stdin: args.pass_stdin == Some(true),
         verbose: args.verbose == Some(true),
     };

@@ -262,7 +262,7 @@ enum Command {
     Doctor(Box<doctor::Args>),
     /// Show the state of the cluster.
     ///
-    /// Exits with status 1 if there is no leader.
+    /// Exits with status 1 if there is no leader, or while a unit or its machine has an alarm.
     Status(status::Args),
     /// Explain why a DNS name does or does not resolve.
     ///

@@ -90,6 +90,10 @@ impl Output {
         Self { usage_code: EXIT_FAILED }
     }
 
+    pub(super) fn is_consul(&self) -> bool {
+        self.usage_code == EXIT_FAILED
+    }
+
     /// Output for `template`, where usage errors exit with consul-template's code.
     pub(super) fn of_template() -> Self {
         Self { usage_code: EXIT_FLAGS }

@@ -18,7 +18,7 @@ pub(crate) struct Args {
     json: bool,
 }
 
-/// Prints the status. Exits with status 1 if there is no leader.
+/// Prints the status. Exits with status 1 if there is no leader, or if the scheduler has an alarm.
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     args.connection.imply_cluster()?;
     let client = args.connection.local_client()?;
@@ -37,5 +37,10 @@ pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     } else {
         output.data(&hints::complete(&status.text()?))?;
     }
-    Ok(if status.leader.is_empty() { EXIT_FAILED } else { EXIT_SUCCESS })
+    let mut alarms = status.scheduler.iter().flat_map(|overview| &overview.alarms);
+    Ok(if status.leader.is_empty() || alarms.any(|alarm| !alarm.may_be_intended()) {
+        EXIT_FAILED
+    } else {
+        EXIT_SUCCESS
+    })
 }

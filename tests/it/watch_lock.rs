@@ -110,14 +110,15 @@ fn lock_stops_its_command_on_session_loss_and_forwards_signals() {
 }
 
 #[test]
-fn lock_messages_and_exit_statuses_match_consul() {
+fn lock_has_the_messages_of_consul_and_fails_with_its_command() {
     let machine = machine(&[]);
     assert!(machine.put("/v1/kv/taken/.lock", "mine"));
-    let cases: [(&[&str], i32, &str); 9] = [
+    let cases: [(&[&str], i32, &str); 10] = [
         (&["a"], 1, "Key prefix and child command must be specified\n"),
         (&["-n=0", "a", "true"], 1, "Lock holder limit must be positive\n"),
         (&["-try=-1s", "a", "true"], 1, "Timeout must be positive\n"),
-        (&["a", "exit 3"], 0, "Error running handler: exit status 3\n"),
+        (&["a", "exit 3"], 2, "Error running handler: exit status 3\n"),
+        (&["-child-exit-code=false", "a", "exit 3"], 0, "Error running handler: exit status 3\n"),
         (&["-child-exit-code", "a", "exit 3"], 2, "Error running handler: exit status 3\n"),
         (&["-shell=false", "a", "sh", "-c", "exit 0"], 0, ""),
         (&["-n", "2", "-child-exit-code", "several", "true"], 0, ""),
