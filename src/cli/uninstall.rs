@@ -1,7 +1,7 @@
 //! `corediscover uninstall`: removes this machine from its cluster and deletes everything that was installed
 //! on it.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use corediscover_doctor::model::command_line::variable;
 use corediscover_host::unit_files;
@@ -21,6 +21,12 @@ pub(crate) struct Args {
     /// cluster as a new member.
     #[arg(long)]
     purge: bool,
+    /// Where --purge saves a snapshot before it deletes the last server of a cluster.
+    #[arg(long, value_name = "DIR", default_value = ".")]
+    snapshot_dir: PathBuf,
+    /// Let --purge delete the last copy of a cluster's data without saving a snapshot.
+    #[arg(long, requires = "purge")]
+    no_snapshot: bool,
     /// Continue even if the agent does not respond, this server cannot be replaced, the remaining servers would
     /// lose quorum, or the scheduler's units keep data here.
     #[arg(long)]
@@ -33,6 +39,7 @@ pub(crate) fn run(mut args: Args, output: &mut Output) -> anyhow::Result<u8> {
     }
     let options = UninstallOptions {
         purge: args.purge,
+        snapshot_directory: (!args.no_snapshot).then_some(&args.snapshot_dir),
         force: args.force,
         connect: &|| args.connection.local_client(),
         explain: explain_error,

@@ -6,6 +6,7 @@ use corediscover_scheduler::unmanaged::SYSTEM;
 
 use super::Machine;
 use crate::model::formation::Customisation;
+use crate::model::membership::View;
 use crate::model::waiting_proxy;
 
 const ADDITIONS_SCRIPT: &str = include_str!("scripts/list-additions.sh");
@@ -71,6 +72,18 @@ impl Machine {
         let script = r#""$1" kv get "$2" >/dev/null 2>&1 || "$1" kv put "$2" true"#;
         let output = self.run_api_client(&["sh", "-c", script, "sh", self.program(), IPV6_KEY], &[])?;
         output.expect_success("turning on IPv6 for the proxy").map(drop)
+    }
+
+    /// Raises the number of servers from one to three, if `added` new members have given the cluster its third machine.
+    /// Returns whether it has.
+    pub(crate) fn add_servers(&self, added: usize) -> anyhow::Result<bool> {
+        let view: View = serde_json::from_value(self.permitted_status()?).unwrap_or_default();
+        let is_due = view.has_outgrown_its_server(added);
+        if is_due {
+            let output = self.run_api_client(&[self.program(), "operator", "servers", "set", "3"], &[])?;
+            output.expect_success("setting the number of servers")?;
+        }
+        Ok(is_due)
     }
 
     /// Reads the operator's drop-ins and optional units.

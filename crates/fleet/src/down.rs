@@ -6,7 +6,7 @@ use super::Machine;
 use super::queries::with_variable;
 use super::up::{BINARY_MODE, NEW_BINARY_PATH};
 use crate::model::formation::architecture_of;
-use crate::model::release::is_unsupported;
+use crate::model::release::{is_newer, is_unsupported};
 
 impl Machine {
     /// Whether the machine has a working binary of a supported release, which can uninstall itself.
@@ -23,7 +23,8 @@ impl Machine {
     /// # Errors
     /// If the machine cannot leave its cluster, or a step fails.
     pub fn uninstall(&self, program: &[u8], flags: &[&str]) -> anyhow::Result<String> {
-        let own = self.can_uninstall()?.then(|| self.program());
+        let version = self.version_of(self.program())?.filter(|version| !is_unsupported(version));
+        let own = version.is_some().then(|| self.program());
         if own.is_none() {
             if architecture_of(program) != Some(self.survey.architecture.as_str()) {
                 return Err(fault(
@@ -36,7 +37,11 @@ impl Machine {
             }
             self.put_file(NEW_BINARY_PATH, program, BINARY_MODE)?;
         }
-        let words = [&[own.unwrap_or(NEW_BINARY_PATH), "uninstall"], flags].concat();
+        let mut words = [&[own.unwrap_or(NEW_BINARY_PATH), "uninstall"], flags].concat();
+        // The workstation has saved the snapshot. Release 0.5 lacks the flag, and saves none.
+        if flags.contains(&"--purge") && version.is_none_or(|version| !is_newer("0.6", &version)) {
+            words.push("--no-snapshot");
+        }
         let agent = self.agent_variable();
         let (words, input) = self.connection.with_token(&with_variable(agent.as_deref(), &words));
         let output = self.run_as_root(&words, &input);

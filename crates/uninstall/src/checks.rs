@@ -1,23 +1,25 @@
 //! Checks that the cluster can spare this machine and its data, before anything is uninstalled.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use anyhow::Context as _;
 use corediscover_agent_config::PEERS_FILE;
 use corediscover_base::shell::quote;
 use corediscover_client::{Address, Client};
 use corediscover_doctor::model::cluster::Disagreement;
 use corediscover_doctor::status;
 use corediscover_election::INCARNATION_FILE;
+use corediscover_fleet::commands::down::last_copy;
 use corediscover_fleet::model::departure::{Departure, departure};
 use corediscover_host::console::Console;
-use corediscover_host::hint::fault;
+use corediscover_host::hint::{WithHint as _, fault};
 use corediscover_host::runtime::block_on;
 use corediscover_host::{interfaces, names};
 use corediscover_provision::model::units::AGENT;
 use corediscover_raft::consensus::FOLDER as RAFT_DIRECTORY;
 use corediscover_scheduler::operations::removal::check_not_moving;
 
-use crate::installation::{DATA, data_dir, node_name, systemctl};
+use crate::installation::{CONFIGURATION, DATA, data_dir, node_name, systemctl};
 use crate::leave;
 use crate::leave::ExplainError;
 use crate::options::UninstallOptions;
@@ -28,6 +30,8 @@ pub(crate) struct Leaving {
     /// Whether this is the only server of a cluster that has other members. If so, no other machine has a
     /// full copy of the data yet.
     pub(crate) is_only: bool,
+    /// Whether this is the only server, and no other member can take over its data.
+    pub(crate) is_last: bool,
 }
 
 /// Checks that the cluster can spare this machine. Returns `None` if its agent is not running.
@@ -79,7 +83,7 @@ pub(crate) fn prepare(
             ));
         }
         // If the cluster has not formed, no other machine depends on this agent.
-        Err(_) => return Ok(Some(Leaving { client, is_only: false })),
+        Err(_) => return Ok(Some(Leaving { client, is_only: false, is_last: false })),
     };
     if !options.force {
         check_visibility(&found.disagreements)?;
@@ -98,7 +102,25 @@ pub(crate) fn prepare(
         }
         Departure::AtOnce | Departure::Harmful { .. } => false,
     };
-    Ok(Some(Leaving { client, is_only }))
+    let is_last = !is_only
+        && !found.leader.is_empty()
+        && found.members.iter().all(|member| member.name == own || member.status != "alive");
+    Ok(Some(Leaving { client, is_only, is_last }))
+}
+
+/// Saves the cluster's data in a directory that the purge leaves alone, and returns the message for the operator.
+pub(crate) fn save_snapshot(client: &Client, directory: &Path) -> anyhow::Result<String> {
+    let is_purged = |path: PathBuf| path.starts_with(data_dir()) || path.starts_with(CONFIGURATION);
+    if directory.canonicalize().is_ok_and(is_purged) {
+        return Err(fault(
+            "the snapshot would be in a directory that is deleted",
+            "choose another one with --snapshot-dir",
+        ));
+    }
+    let reply = block_on(async { Ok(client.snapshot(&[]).await?.accepted()?) })
+        .context("no snapshot can be taken")
+        .hint(format!("with ACLs, pass a management token with --token-file; {}", last_copy::WITHOUT))?;
+    last_copy::store(directory, &reply.body)
 }
 
 /// Fails if the machine has data that the rest of the cluster needs. A running server is replaced.

@@ -1,5 +1,7 @@
 //! The inputs from the command line.
 
+use std::path::Path;
+
 use corediscover_client::Client;
 
 use crate::leave::ExplainError;
@@ -8,6 +10,8 @@ use crate::leave::ExplainError;
 pub struct UninstallOptions<'a> {
     /// Whether to delete the agent's data and configuration too.
     pub purge: bool,
+    /// Where a purge saves a snapshot before it deletes the last copy of a cluster's data.
+    pub snapshot_directory: Option<&'a Path>,
     /// Whether to continue even if the cluster cannot spare this machine, or the agent does not respond.
     pub force: bool,
     /// Builds the agent's client. It is called only if the agent is running, and never inside a runtime.

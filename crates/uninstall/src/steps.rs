@@ -18,7 +18,7 @@ use corediscover_resolver::model::LINK_ADDRESS;
 use corediscover_resolver::withdraw;
 use corediscover_scheduler::unmanaged;
 
-use crate::checks::{Leaving, check_data, prepare};
+use crate::checks::{Leaving, check_data, prepare, save_snapshot};
 use crate::installation::{CONFIGURATION, FLEET_DATA, data_dir, installed_units, node_name, systemctl};
 use crate::leave;
 use crate::network::{self, ReleasedNetwork};
@@ -35,6 +35,15 @@ pub fn run(options: &UninstallOptions<'_>, console: &mut dyn Console) -> anyhow:
     if !options.force {
         check_data(leaving.as_ref(), options.explain).context("nothing was uninstalled")?;
         network::check_removable().context("nothing was uninstalled")?;
+    }
+    if let Some((last, directory)) =
+        leaving.as_ref().filter(|one| one.is_last && options.purge).zip(options.snapshot_directory)
+    {
+        let saved = save_snapshot(&last.client, directory);
+        console.note(
+            &saved
+                .context("nothing was uninstalled: this machine has the last copy of its cluster's data")?,
+        );
     }
     let (changes, is_given) = withdraw()
         .context("nothing was uninstalled: cannot undo the DNS settings that containers may rely on")?;
@@ -57,7 +66,7 @@ pub fn run(options: &UninstallOptions<'_>, console: &mut dyn Console) -> anyhow:
     }
     let network = ReleasedNetwork::release(leaving.as_ref().map(|leaving| &leaving.client), &units, console)?;
     let (mut purge, has_stopped) = (options.purge, leaving.is_none());
-    if let Some(Leaving { client, is_only }) = leaving {
+    if let Some(Leaving { client, is_only, .. }) = leaving {
         match leave::request(&client, options.force, options.explain, console) {
             Ok(()) => console.data("left the cluster\n")?,
             Err(error) if options.force => console.note(&causes(&error)),

@@ -11,6 +11,7 @@ use serde::Deserialize;
 #[serde(default)]
 pub(crate) struct View {
     leader: String,
+    voters: Vec<String>,
     members: Vec<Member>,
 }
 
@@ -52,6 +53,12 @@ impl View {
     pub(crate) fn alive(&self) -> impl Iterator<Item = (&str, &str)> {
         let alive = self.members.iter().filter(|member| member.status == "alive");
         alive.map(|member| (member.name.as_str(), member.address.as_str()))
+    }
+
+    /// Whether the cluster has one server only because it had fewer than three machines before these were added.
+    pub(crate) fn has_outgrown_its_server(&self, added: usize) -> bool {
+        let members = self.members.iter().filter(|member| member.status != "left").count();
+        self.voters.len() == 1 && self.alive().count() >= 3 && members < 3 + added
     }
 
     pub(crate) fn has_leader(&self) -> bool {

@@ -104,7 +104,7 @@ const AGENT_STARTED: &str = ": started its agent, which was down; its units and 
 
 /// Whether a call of systemctl changes something.
 fn is_change(call: &&str) -> bool {
-    !["is-active", "show", "--version"].iter().any(|question| call.starts_with(question))
+    !["is-active", "list-jobs", "show", "--version"].iter().any(|question| call.starts_with(question))
 }
 
 #[test]
@@ -158,6 +158,29 @@ fn plain_machines_form_a_cluster_and_another_joins_as_client() {
     site.ssh(2, &["rm", "/etc/systemd/system/corediscover-agent.service"]);
     let (code, _, stderr) = site.up(4, &[]);
     assert!(code == 1 && stderr.contains("10.77.0.3 has data from cluster "), "{stderr}");
+}
+
+#[test]
+fn third_machine_gives_the_cluster_three_servers() {
+    let site = Site::new(3);
+    for count in [2, 3] {
+        let (code, stdout, stderr) = site.up(count, &[]);
+        assert_eq!((code, stderr.contains("become servers")), (0, count == 3), "{stdout}{stderr}");
+    }
+    eventually(TIMEOUT, "all machines vote", || {
+        let script = "/opt/bin/corediscover status --json || true";
+        let status: Value = serde_json::from_str(&site.ssh(0, &["sh", "-c", script])).ok()?;
+        (status["voters"].as_array()?.len() == 3).then_some(())
+    });
+}
+
+#[test]
+fn purge_of_the_last_server_saves_a_snapshot() {
+    let site = Site::new(1);
+    assert_eq!(site.up(1, &[]).0, 0);
+    site.ssh(0, &["cp", "/opt/bin/corediscover", "/var/lib/inspector"]);
+    site.ssh(0, &["/opt/bin/corediscover", "uninstall", "--purge", "--snapshot-dir", "/var/lib"]);
+    site.ssh(0, &["sh", "-c", "/var/lib/inspector snapshot inspect /var/lib/corediscover-2*.snap"]);
 }
 
 /// The file in which `fleet up` installs the cluster's encryption key.

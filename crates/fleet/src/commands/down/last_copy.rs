@@ -1,4 +1,4 @@
-//! Saves a snapshot on the operator's workstation before `fleet down --purge` deletes the last copy of a cluster's data.
+//! Saves a snapshot before `fleet down --purge` or `uninstall --purge` deletes the last copy of a cluster's data.
 
 use std::fs::File;
 use std::io::{ErrorKind, Write as _};
@@ -16,7 +16,7 @@ use crate::Machine;
 use crate::model::departure::Leaving;
 use crate::model::purge::snapshot_sources;
 
-const WITHOUT: &str = "to delete the data without a snapshot, add --no-snapshot";
+pub const WITHOUT: &str = "to delete the data without a snapshot, add --no-snapshot";
 
 /// Saves a snapshot in `directory` for each cluster whose last servers are among `machines`.
 pub(super) fn save(
@@ -33,19 +33,22 @@ pub(super) fn save(
         let name = &machines[source].target.name;
         let failed = format!("nothing was changed: {name} may have the last copy of its cluster's data");
         let snapshot = fetch(&machines[source], &leaving[source]).context(failed.clone())?;
-        let path = write(directory, &snapshot)
-            .with_context(|| format!("cannot save a snapshot in {}", directory.display()))
-            .context(failed)
-            .hint(format!("choose a writable directory with --snapshot-dir; {WITHOUT}"))?;
-        let path = path.display().to_string();
-        output.note(&format!(
-            "{name}: saved and verified a snapshot of its cluster in {path}. It contains all KV entries and ACL \
-             tokens. The servers' scheduled snapshots are deleted with their data. To rebuild the cluster, run \
-             `corediscover fleet up --restore {}`",
-            quote(&path)
-        ));
+        output.note(&format!("{name}: {}", store(directory, &snapshot).context(failed)?));
     }
     Ok(())
+}
+
+/// Writes a snapshot to a new file in `directory`, and returns the message for the operator.
+pub fn store(directory: &Path, snapshot: &[u8]) -> anyhow::Result<String> {
+    let path = write(directory, snapshot)
+        .with_context(|| format!("cannot save a snapshot in {}", directory.display()))
+        .hint(format!("choose a writable directory with --snapshot-dir; {WITHOUT}"))?;
+    let path = path.display().to_string();
+    Ok(format!(
+        "saved and verified a snapshot of its cluster in {path}. It contains all KV entries and ACL tokens. The servers' \
+         scheduled snapshots are deleted with their data. To rebuild the cluster, run `corediscover fleet up --restore {}`",
+        quote(&path)
+    ))
 }
 
 fn fetch(machine: &Machine, leaving: &Leaving<'_>) -> anyhow::Result<Vec<u8>> {

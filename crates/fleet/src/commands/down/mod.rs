@@ -1,6 +1,6 @@
 //! `fleet down`: removes machines from their cluster one at a time and uninstalls corediscover from them.
 
-mod last_copy;
+pub mod last_copy;
 
 use std::path::PathBuf;
 use std::time::Duration;

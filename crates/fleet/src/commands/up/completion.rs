@@ -81,6 +81,16 @@ impl Completion {
             supply_new_machines(fleet, &added, output);
         }
         let joined: Vec<usize> = fleet.working().into_iter().filter(|at| joining.contains(at)).collect();
+        if let Some(first) = joined.first().filter(|_| options.settings.servers.is_none()) {
+            match fleet.machines[*first].add_servers(joined.len()) {
+                Ok(true) => output
+                    .note("note: the cluster has three machines now, so two of its clients become servers"),
+                Ok(false) => {}
+                Err(error) => {
+                    output.note(&format!("warning: {}; run `corediscover operator servers`", causes(&error)));
+                }
+            }
+        }
         fleet.on(&joined, |_, machine| machine.mark_joined(), |()| None, output);
         let is_new = restore.is_none() && facts.iter().all(|facts| facts.unit.is_none());
         if is_new
