@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow};
 use corediscover_alerts::model::url;
-use corediscover_base::duration::parse_positive;
+use corediscover_base::duration::parse_typed;
 use corediscover_base::secret::Secret;
 use corediscover_catalog::alerts::{Format, PATH, Report, SettingsChange, TestStarted, TestState};
 use corediscover_client::{Client, Reply};
@@ -87,7 +87,7 @@ struct Flags {
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
     /// How long a problem must last, and be gone for its end [default: the current setting, at first 2m].
-    #[arg(long, value_name = "DURATION", value_parser = parse_positive)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_typed)]
     delay: Option<Duration>,
     /// Usage from which a disk is reported [default: the current setting, at first 90].
     #[arg(long, value_name = "PERCENT")]

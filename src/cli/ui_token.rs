@@ -44,7 +44,7 @@ pub(super) struct CreatedToken {
 }
 
 fn parse_ttl(text: &str) -> Result<Duration, String> {
-    let ttl = duration::parse_positive(text).map_err(|error| error.to_string())?;
+    let ttl = duration::parse_typed(text).map_err(|error| error.to_string())?;
     let is_short = (Duration::from_mins(1)..=Duration::from_hours(24)).contains(&ttl);
     is_short.then_some(ttl).ok_or_else(|| "use a duration from 1m to 24h".to_owned())
 }

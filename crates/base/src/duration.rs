@@ -32,6 +32,19 @@ const UNITS: [(&str, u64); 8] = [
     ("h", 3_600_000_000_000),
 ];
 
+/// systemd's units of time, with their lengths in seconds.
+const SYSTEMD_UNITS: [(&str, f64); 9] = [
+    ("us usec", 1e-6),
+    ("ms msec", 1e-3),
+    ("s sec second seconds", 1.0),
+    ("m min minute minutes", 60.0),
+    ("h hr hour hours", 3600.0),
+    ("d day days", 86_400.0),
+    ("w week weeks", 604_800.0),
+    ("M month months", 2_629_800.0),
+    ("y year years", 31_557_600.0),
+];
+
 /// Parses a duration into nanoseconds; it may be negative.
 ///
 /// # Errors
@@ -80,6 +93,32 @@ pub fn parse(text: &str) -> Result<i64, DurationError> {
 pub fn parse_positive(text: &str) -> Result<Duration, DurationError> {
     let nanoseconds = u64::try_from(parse(text)?).map_err(|_| DurationError::Invalid(text.to_owned()))?;
     Ok(Duration::from_nanos(nanoseconds))
+}
+
+/// Parses a duration that an operator has typed. Besides Go's, it accepts those of systemd.time(7), such as `3d` and `2 hours`.
+///
+/// # Errors
+/// Returns Go's error messages.
+pub fn parse_typed(text: &str) -> Result<Duration, DurationError> {
+    parse_positive(text).or_else(|error| parse_span(text.trim()).ok_or(error))
+}
+
+fn parse_span(mut text: &str) -> Option<Duration> {
+    let mut seconds = 0.0;
+    loop {
+        let (number, rest) = text.split_at(text.find(|next: char| !next.is_ascii_digit() && next != '.')?);
+        let rest = rest.trim_start();
+        let (unit, rest) = rest.split_at(rest.find(|next: char| !next.is_alphabetic()).unwrap_or(rest.len()));
+        let (_, length) =
+            SYSTEMD_UNITS.iter().find(|(names, _)| names.split(' ').any(|name| name == unit))?;
+        seconds += number.parse::<f64>().ok()? * length;
+        text = rest.trim_start();
+        if text.is_empty() {
+            return Duration::try_from_secs_f64(seconds)
+                .ok()
+                .filter(|span| i64::try_from(span.as_nanos()).is_ok());
+        }
+    }
 }
 
 /// The error message for a number without a unit. It suggests seconds, which is usually what was meant.

@@ -13,7 +13,7 @@ pub const FIRST: u32 = 1;
 pub const OLDEST_SUPPORTED: u32 = 15;
 /// The protocol version of this release. Raise it together with the first command, field, request or rule
 /// that the previous release does not support.
-pub const CURRENT: u32 = 15;
+pub const CURRENT: u32 = 16;
 /// The gossip tag with a member's protocol version.
 pub const TAG: &str = "protocol";
 

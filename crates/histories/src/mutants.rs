@@ -80,6 +80,14 @@ pub enum Mutant {
     VolumesNotHeld,
     /// Another application may write to a path that is already in use.
     SecondWriterAdmitted,
+    /// A service with backups keeps the new version of a failed deployment.
+    DataUpdateKept,
+    /// A restore stops the service without a row in the log.
+    RestoreNotRecorded,
+    /// A restore leaves the old copy running on a machine that is only cut off from the cluster.
+    OldCopyNotStopped,
+    /// The leader lets a replica register on a machine that has lost its pin.
+    StrayAdmitted,
 }
 
 thread_local! {

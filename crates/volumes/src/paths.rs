@@ -36,7 +36,7 @@ pub(crate) fn sets_in(directory: &Path) -> Vec<SetName> {
     names_in(directory).into_iter().flat_map(of_application).collect()
 }
 
-fn names_in(directory: &Path) -> Vec<String> {
+pub(crate) fn names_in(directory: &Path) -> Vec<String> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().into_string().ok()).collect()
 }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use corediscover_apps::model::backups::Moment;
 use corediscover_apps::operations::backups::{self, RestoreRequest};
 use corediscover_apps::operations::{Access, Reporter};
+use corediscover_fleet::commands::journal::zones;
 
 use super::JsonArgs;
 use super::options::WaitArgs;
@@ -36,7 +37,7 @@ pub(super) struct ListArgs {
     /// Print the password with which restic opens the application's repositories.
     #[arg(long, conflicts_with_all = ["services", "json", "delete"])]
     password: bool,
-    /// Delete all backups of these services, which must no longer have `x-backup`.
+    /// Delete all backups of these services, which must be removed or have `x-backup: false`.
     #[arg(long, conflicts_with = "json")]
     delete: bool,
     /// Delete them without a question.
@@ -70,8 +71,8 @@ pub(super) struct RestoreArgs {
     service: String,
     /// The machine that gets the data [default: the service's own, or another one if that is lost].
     host: Option<String>,
-    /// A backup's id, an age such as `2h` or `3d`, or a day or time in UTC such as `2027-03-05 14:30` [default: the newest backup].
-    #[arg(long, value_name = "TIME")]
+    /// A backup's id, an age such as `2h` or `3d`, or a day or time such as `2027-03-05 14:30`, which is local unless it has a zone [default: the newest backup].
+    #[arg(long, value_name = "TIME", value_parser = moment)]
     at: Option<Moment>,
     /// Only write the backup into this new directory on the machine, and leave the service as it is.
     #[arg(long, value_name = "DIR", value_parser = absolute_path, conflicts_with = "without_data")]
@@ -88,8 +89,15 @@ pub(super) struct RestoreArgs {
     /// Do not ask for a confirmation. Without a terminal, this is required unless the service's machine is lost.
     #[arg(long, short)]
     yes: bool,
+    /// Abandon an interrupted restore, and start the service on the data that it has.
+    #[arg(long, conflicts_with_all = ["host", "at", "into", "restore_command", "without_data"])]
+    cancel: bool,
     #[command(flatten)]
     wait: WaitArgs,
+}
+
+fn moment(text: &str) -> Result<Moment, &'static str> {
+    Moment::parse(text, &jiff::Timestamp::now().to_zoned_datetime(zones::local()), zones::named)
 }
 
 fn absolute_path(text: &str) -> Result<PathBuf, &'static str> {
@@ -115,6 +123,7 @@ impl RestoreArgs {
             restore_command: self.restore_command,
             without_data: self.without_data,
             is_confirmed: self.yes,
+            cancel: self.cancel,
         };
         backups::restore(access, application, &request, reporter)
     }

@@ -170,6 +170,9 @@ enum ApplicationCommand {
     Rollback {
         /// Number of the revision [default: the last successful one before the latest].
         revision: Option<u64>,
+        /// Do not ask before a service with data changes, or before variables or files return to their old values.
+        #[arg(long, short)]
+        yes: bool,
         #[command(flatten)]
         wait: WaitArgs,
     },
@@ -328,7 +331,9 @@ fn run_on(
         ApplicationCommand::Start { services, wait, .. } => control(&wait)?.start(&services, reporter),
         ApplicationCommand::Scale { counts, wait } => control(&wait)?.scale(&counts, reporter),
         ApplicationCommand::Restart { services, wait } => control(&wait)?.restart(&services, reporter),
-        ApplicationCommand::Rollback { revision, wait } => control(&wait)?.rollback(revision, reporter),
+        ApplicationCommand::Rollback { revision, yes, wait } => {
+            control(&wait)?.rollback(revision, yes, reporter)
+        }
         ApplicationCommand::Move { service, host, index, without_data, wait, .. } => {
             let request = match host {
                 Some(host) if without_data => MoveRequest::WithoutData { host },

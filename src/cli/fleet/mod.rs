@@ -10,6 +10,7 @@ mod list;
 mod machines;
 mod push;
 mod read;
+mod replace;
 mod rollback;
 mod scheduled;
 mod secure;
@@ -43,6 +44,8 @@ enum Command {
     Up(Box<up::Args>),
     /// Remove machines from their cluster and uninstall what `up` installed.
     Down(down::Args),
+    /// Restore the services of a dead machine elsewhere from their backups, remove it, and add a new one.
+    Replace(replace::Args),
     /// Change settings on running machines, one at a time: `--set dns-port=53`.
     Apply(apply::Args),
     /// Save a fresh snapshot of the cluster on this computer, for `up --restore`.
@@ -119,6 +122,7 @@ impl Command {
             Self::Up(args) if args.restore.is_some() => (Purpose::Restore, &args.hosts),
             Self::Up(args) => (Purpose::Form, &args.hosts),
             Self::Down(args) => (Purpose::Machines, &args.hosts),
+            Self::Replace(_) => (Purpose::Applications, &[]),
             Self::Apply(args) => (Purpose::Machines, &args.hosts),
             Self::Secure(args) => (Purpose::Machines, &args.hosts),
             Self::UiToken(args) => (Purpose::Machines, &args.hosts),
@@ -139,10 +143,12 @@ impl Command {
 pub(crate) fn run(args: Args, output: &mut Output) -> anyhow::Result<u8> {
     args.machines.fleetctl.check(output)?;
     let (purpose, hosts) = args.command.selection();
-    let machines = hints::select(args.machines.with_fleetctl_flags()?.into_options(), purpose, hosts)?;
+    let unselected = args.machines.with_fleetctl_flags()?.into_options();
+    let machines = hints::select(unselected.clone(), purpose, hosts)?;
     match args.command {
         Command::Up(args) => up::run(&machines, *args, output),
         Command::Down(args) => down::run(&machines, args, output),
+        Command::Replace(args) => replace::run(&unselected, machines, &args, output),
         Command::Apply(args) => apply::run(&machines, args, output),
         Command::Backup(args) => commands::backup::run(&machines, &args.file, output),
         Command::Secure(args) => secure::run(&machines, args, output),

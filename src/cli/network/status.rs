@@ -18,7 +18,7 @@ pub(super) struct Args {
     #[arg(long)]
     json: bool,
     /// Wait up to this long until the machine has no error.
-    #[arg(long, value_name = "DURATION", value_parser = duration::parse_positive)]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse_typed)]
     wait: Option<Duration>,
     #[command(flatten)]
     machine: MachineArgs,

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, anyhow};
 use corediscover_backup::model::credentials::{Credentials, KEY_ID, SECRET_KEY};
 use corediscover_backup::{bucket, encryption};
-use corediscover_base::duration::parse_positive;
+use corediscover_base::duration::parse_typed;
 use corediscover_catalog::backups::{PATH, Report, SettingsChange, Store, Upload};
 use corediscover_client::Reply;
 use corediscover_doctor::status::upkeep::snapshot_summary;
@@ -31,7 +31,7 @@ pub(super) struct Args {
     #[arg(long)]
     off: bool,
     /// Time between two snapshots [default: the current setting, at first 1h].
-    #[arg(long, value_name = "DURATION", value_parser = parse_positive)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_typed)]
     interval: Option<Duration>,
     /// Number of latest snapshots to keep [default: the current setting, at first 24].
     #[arg(long, value_name = "N")]

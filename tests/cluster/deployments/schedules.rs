@@ -175,7 +175,7 @@ impl Shop<'_> {
         self.in_data("rm hold");
         self.until_result("dump", "succeeded");
         self.run_now("dump");
-        self.project.run("corediscover app rollback");
+        self.project.run("corediscover app rollback --yes");
         self.run_now("dump");
         assert_eq!(self.in_data("cat runs"), "2\n3\n2");
     }

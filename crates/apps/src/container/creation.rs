@@ -1,5 +1,8 @@
 //! Creates a container, and keeps it in its networks.
 
+use std::collections::HashMap;
+use std::path::Path;
+
 use anyhow::Context as _;
 use bollard::Docker;
 use bollard::models::{
@@ -8,11 +11,24 @@ use bollard::models::{
 };
 use bollard::query_parameters::CreateContainerOptions;
 use corediscover_catalog::schedule::application::UnitName;
+use corediscover_host::files::read_if_there;
+use serde::Deserialize;
 
-use crate::model::container::ContainerFile;
+use crate::model::container::{ContainerFile, HostConfigLogConfig};
 
 /// This file exists while SELinux is enabled.
 const SELINUX: &str = "/sys/fs/selinux/enforce";
+const DAEMON_FILE: &str = "/etc/docker/daemon.json";
+const UNLIMITED_DRIVER: &str = "json-file";
+const SIZE_KEY: &str = "max-size";
+/// These are the defaults of Docker's driver `local`.
+const LOG_LIMITS: [(&str, &str); 2] = [(SIZE_KEY, "20m"), ("max-file", "5")];
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+struct DaemonSettings {
+    log_opts: HashMap<String, String>,
+}
 
 /// A container's settings in one network.
 struct Attachment {
@@ -48,9 +64,10 @@ pub(super) async fn create(
     name: &UnitName<'_>,
     mut file: ContainerFile,
 ) -> anyhow::Result<()> {
-    if std::path::Path::new(SELINUX).exists() {
+    if Path::new(SELINUX).exists() {
         file.label_data();
     }
+    limit_log(docker, &mut file).await?;
     let mut attachments = attachments(&file).into_iter();
     if let Some(Attachment { network, endpoint }) = attachments.next() {
         file.host().network_mode = Some(network.clone());
@@ -63,6 +80,29 @@ pub(super) async fn create(
     // Docker before 25 accepts only one network at creation.
     for attachment in attachments {
         join(docker, name, attachment).await?;
+    }
+    Ok(())
+}
+
+/// Docker's default driver fills the disk. The limit is no part of the version, because it depends on the machine's daemon.
+async fn limit_log(docker: &Docker, file: &mut ContainerFile) -> anyhow::Result<()> {
+    let mut logging = file.host().log_config.clone().unwrap_or_default();
+    let default = docker.info().await.context("cannot read Docker's settings")?.logging_driver;
+    let driver = logging.typ.clone().filter(|name| !name.is_empty()).or(default.clone());
+    // Docker's API does not show the daemon's options, which apply only to its default driver.
+    let settings: DaemonSettings = read_if_there(Path::new(DAEMON_FILE))?
+        .and_then(|bytes| serde_json::from_slice(&bytes).ok())
+        .unwrap_or_default();
+    let inherited = if driver == default { settings.log_opts } else { HashMap::new() };
+    let options = logging.config.get_or_insert_default();
+    if driver.as_deref() == Some(UNLIMITED_DRIVER)
+        && !options.contains_key(SIZE_KEY)
+        && !inherited.contains_key(SIZE_KEY)
+    {
+        for (key, value) in LOG_LIMITS.into_iter().filter(|(key, _)| !inherited.contains_key(*key)) {
+            options.entry(key.to_owned()).or_insert_with(|| value.to_owned());
+        }
+        file.host().log_config = Some(HostConfigLogConfig { typ: driver, ..logging });
     }
     Ok(())
 }

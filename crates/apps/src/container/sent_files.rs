@@ -11,9 +11,11 @@
 //! | `NAME.inherit` | the request to make the newest changed copy the service's data |
 
 use std::fs::{self, File, Permissions};
+use std::future::pending;
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, fchown};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use bollard::Docker;
@@ -21,17 +23,21 @@ use corediscover_catalog::schedule::application::{BUNDLE_DIRECTORY, UnitName};
 use corediscover_catalog::schedule::attachments::DIRECTORY;
 use corediscover_host::files::{MODE_PRIVATE, read_at_most, remove_if_there, sync_folder, write_atomic};
 use corediscover_scheduler::guard::unmounted_disk;
+use tokio::time::sleep;
 
 use super::data_directory::close_data_directory;
 use super::ownership::owner_of;
+use super::watch::report;
 use super::{now, read_file, sync};
 use crate::model::container::{ContainerFile, FILE};
-use crate::model::local::{Owner, SENT_BYTES_MAX, sent_directory};
+use crate::model::local::{Choice, Owner, SENT_BYTES_MAX, sent_directory};
 use crate::model::short_digest;
+use crate::model::unit::Description;
 
 const ORIGINAL: &str = "original";
 const MANIFEST: &str = "manifest";
 const INHERIT: &str = "inherit";
+const CHANGE_INTERVAL: Duration = Duration::from_secs(1);
 /// The executor writes all attachments of a unit within this time.
 const INSTALLATION_SECONDS: i64 = 1;
 
@@ -188,6 +194,30 @@ pub(super) fn changed_targets(name: &UnitName<'_>) -> Vec<String> {
         .chain(changed_attachments(name).into_iter().map(|(sent, _)| sent))
         .map(|sent| sent.target)
         .collect()
+}
+
+/// Reports the first change to a sent file of a replica that could be moved, so that the leader keeps it on this machine.
+pub(super) async fn report_changes(name: &UnitName<'_>, description: &Description) -> ! {
+    let Description { rules, remembered, .. } = description;
+    let is_disposable = |shown: &String| remembered.sent.get(shown) == Some(&Choice::Files);
+    if !rules.pinned
+        && !rules.global
+        && !description.runs_to_completion()
+        && !remembered.owners.keys().all(is_disposable)
+    {
+        let directory = service_directory(name).join(name.instance);
+        let copies =
+            Vec::from_iter(installed_files(name).iter().map(|sent| directory.join(copy_name(&sent.target))));
+        let modified = |path: &Path| path.metadata().and_then(|found| found.modified()).ok();
+        let has_changed = |copy: &PathBuf| {
+            modified(copy) != modified(&copy.with_added_extension(ORIGINAL)) && is_changed(copy)
+        };
+        while !copies.is_empty() && !copies.iter().any(has_changed) {
+            sleep(CHANGE_INTERVAL).await;
+        }
+        report(&name.unit(), |status| status.has_changed_files = !copies.is_empty());
+    }
+    pending().await
 }
 
 /// Lets the service's next container take over the changed file as its data. The current one may still write to it.

@@ -19,15 +19,16 @@ use corediscover_scheduler::model::guard::GuardedStores;
 use corediscover_scheduler::model::run_status::{Check, ExitCause, MainProcess, Run, RunStatus};
 use corediscover_scheduler::run_files::{self, ContainerRecord};
 use corediscover_scheduler::{guard, installed_assignment};
+use corediscover_volumes::update::capture_before_start;
 use jiff::Timestamp;
 use nix::sys::signal::Signal;
 use tokio::time::sleep;
 
 use super::draining::drain;
-use super::output::Attachment;
+use super::output::{Attachment, catch_up};
 use super::second_writer::SecondWriters;
 use super::stop::{kill_if_running, stop_container, stop_other_writers};
-use super::watch::{DRAIN_TIME, Watcher, until_connected};
+use super::watch::{DRAIN_TIME, Watcher, until_connected, until_started};
 use super::{
     NOT_FOUND, creation, has_status, now, parse, read_file, remove_container, sent_files, sources, sync,
 };
@@ -43,13 +44,20 @@ const STOP_SECONDS: u64 = 10;
 
 const EXIT_KILLED: u8 = 137;
 
+/// The machine's record of the unit at this start.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    Absent,
+    OtherVersion,
+    SameVersion,
+}
+
 struct Supervisor<'a> {
     name: UnitName<'a>,
     description: Description,
     stores: GuardedStores,
     record: ContainerRecord,
-    /// Whether this version has no record on the machine yet.
-    is_new: bool,
+    origin: Origin,
     /// The number of restarts that operators have requested.
     requested_restarts: u64,
     console: &'a mut dyn Console,
@@ -129,8 +137,11 @@ impl<'a> Supervisor<'a> {
             description.schedule.is_none() || name.is_scheduled(),
             "an earlier release has started the scheduled job {unit} as a service; run `corediscover deploy` with this release"
         );
-        let stored = run_files::read_container_record(unit)?.filter(|record| record.version == version);
-        let is_new = stored.is_none();
+        let (origin, stored) = match run_files::read_container_record(unit)? {
+            None => (Origin::Absent, None),
+            Some(record) if record.version == version => (Origin::SameVersion, Some(record)),
+            Some(_) => (Origin::OtherVersion, None),
+        };
         let record = stored.unwrap_or(ContainerRecord {
             version,
             is_pinned: description.rules.pinned,
@@ -142,7 +153,7 @@ impl<'a> Supervisor<'a> {
             description,
             stores,
             record,
-            is_new,
+            origin,
             requested_restarts: assignment.restarts,
             console,
         })
@@ -155,7 +166,38 @@ impl<'a> Supervisor<'a> {
             prepared = Box::pin(self.prepare()) => prepared?,
             _ = &mut stop => return run_files::update_status(&unit, |status| status.obstacle = None).map(|()| None),
         };
-        let since = Timestamp::now();
+        let mut since = Timestamp::now();
+        loop {
+            let cause = Box::pin(self.run_once(docker.clone(), since, stores_logs, stop.as_mut())).await?;
+            let may_stay_stopped = self.description.keeps_data() && !self.description.runs_to_completion();
+            if cause != ExitCause::StoppedFromOutside || !may_stay_stopped {
+                return Ok(Some(cause));
+            }
+            let started = tokio::select! {
+                started = until_started(&docker, &unit, &container, since) => started,
+                _ = &mut stop => return Ok(Some(ExitCause::Stopped)),
+            };
+            let Some(started) = started else { return Ok(Some(cause)) };
+            // The next start of the unit kills a container that has been started on other data.
+            if guard::check(&unit, &self.stores)?.is_some() {
+                return Ok(Some(cause));
+            }
+            if stores_logs {
+                catch_up(&docker, &container, started, Timestamp::now()).await;
+            }
+            since = started;
+        }
+    }
+
+    /// Starts the container unless it runs, and follows it until it has exited. `since` precedes its start.
+    async fn run_once(
+        &mut self,
+        docker: Docker,
+        since: Timestamp,
+        stores_logs: bool,
+        stop: impl Future,
+    ) -> anyhow::Result<ExitCause> {
+        let (unit, container) = (self.name.unit(), self.name.container());
         let output = if stores_logs { Some(Attachment::open(&docker, &container).await?) } else { None };
         let process = self.start(&docker).await?;
         if let Err(error) = guard::record(&unit, &self.stores) {
@@ -172,6 +214,7 @@ impl<'a> Supervisor<'a> {
             tokio::select! {
                 _ = stop => {}
                 never = second_writers.kill_on_start(|line| self.console.note(line)) => never,
+                never = sent_files::report_changes(&self.name, &self.description) => never,
             }
             is_stopping.set(true);
             if let Some(process) = &process {
@@ -188,7 +231,7 @@ impl<'a> Supervisor<'a> {
             cause = watcher.until_exit(docker, since, output) => cause,
             stopped = stopping => stopped.map(|()| ExitCause::Stopped)?,
         };
-        Ok(Some(if is_stopping.get() { ExitCause::Stopped } else { cause }))
+        Ok(if is_stopping.get() { ExitCause::Stopped } else { cause })
     }
 
     /// Waits until the container can start, and creates it if necessary. Also returns whether its output is stored.
@@ -200,7 +243,16 @@ impl<'a> Supervisor<'a> {
         self.wait_for_data(&docker).await?;
         let label = self.label(&docker, &file).await?;
         let existing = self.existing_container(&docker, &label).await?;
-        if self.is_new {
+        if self.origin == Origin::OtherVersion
+            && self.description.backup.as_ref().is_some_and(|policy| !policy.has_dump)
+            && let Err(error) = capture_before_start(&name.unit()).await
+        {
+            self.console.note(&format!(
+                "warning: the data from before this update is not backed up: {}",
+                causes(&error)
+            ));
+        }
+        if self.origin != Origin::SameVersion {
             sent_files::keep_changed(&docker, &name).await?;
             run_files::write_container_record(&name.unit(), &self.record)?;
         }

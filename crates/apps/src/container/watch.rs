@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::collections::HashMap;
+use std::future::ready;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use bollard::models::{ContainerState, EventMessage, HealthStatusEnum};
 use bollard::query_parameters::EventsOptions;
 use corediscover_scheduler::model::run_status::{Check, ExitCause, Obstacle, RunStatus};
 use corediscover_scheduler::run_files;
-use futures_util::StreamExt as _;
+use futures_util::{Stream, StreamExt as _};
 use jiff::Timestamp;
 use nix::sys::signal::Signal;
 use tokio::time::{sleep, timeout};
@@ -27,7 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(30);
 const RELOAD_SIGNALS: [Signal; 4] = [Signal::SIGHUP, Signal::SIGUSR1, Signal::SIGUSR2, Signal::SIGWINCH];
 
 /// The status is only a report, so a failure to write it must not end a running container.
-fn report(unit: &str, change: impl FnOnce(&mut RunStatus)) {
+pub(super) fn report(unit: &str, change: impl FnOnce(&mut RunStatus)) {
     drop(run_files::update_status(unit, change));
 }
 
@@ -44,6 +45,48 @@ pub(super) async fn until_connected(unit: &str) -> Docker {
         report(unit, |status| status.obstacle = Some(Obstacle::DockerDown));
         sleep(RECONNECT_INTERVAL).await;
     }
+}
+
+/// The events of one container. They end with the connection.
+fn events(
+    docker: &Docker,
+    container: &str,
+    since: Timestamp,
+    actions: [&str; 3],
+) -> impl Stream<Item = EventMessage> {
+    let filters = HashMap::from([
+        ("container".to_owned(), vec![container.to_owned()]),
+        ("event".to_owned(), actions.map(str::to_owned).into()),
+    ]);
+    let since = Some(format!("{}.{:09}", since.as_second(), since.subsec_nanosecond()));
+    let all = docker.events(Some(EventsOptions { since, until: None, filters: Some(filters) }));
+    // The filter also matches containers whose names only begin with this one's.
+    let is_own = move |event: &EventMessage| {
+        let attributes = event.actor.as_ref().and_then(|actor| actor.attributes.as_ref());
+        ready(attributes.and_then(|all| all.get("name")).is_some_and(|name| name == container))
+    };
+    all.scan((), |(), event| ready(event.ok())).filter(is_own)
+}
+
+/// Waits while `docker stop` keeps a container down, as a backup tool does in order to copy its files. Returns the time of its
+/// next start, or `None` if it was killed or removed instead, or if Docker itself stops. `since` precedes its last start.
+pub(super) async fn until_started(
+    docker: &Docker,
+    unit: &str,
+    container: &str,
+    since: Timestamp,
+) -> Option<Timestamp> {
+    let all = events(docker, container, since, ["stop", "start", "destroy"]);
+    let mut events = pin!(all.skip_while(|event| ready(event.action.as_deref() != Some("stop"))));
+    timeout(DRAIN_TIME, events.next()).await.ok()??;
+    report(unit, |status| {
+        status.end_run(ExitCause::StoppedFromOutside, now());
+        status.obstacle = Some(Obstacle::Stopped);
+    });
+    let next = pin!(events.filter(|event| ready(event.action.as_deref() != Some("stop")))).next().await;
+    report(unit, |status| status.obstacle = None);
+    let started = next.filter(|event| event.action.as_deref() == Some("start"))?;
+    Timestamp::from_nanosecond(started.time_nano?.into()).ok()
 }
 
 pub(super) struct Watcher<'a> {
@@ -113,13 +156,7 @@ impl Watcher<'_> {
         since: Timestamp,
         history: &mut History,
     ) -> Option<ContainerState> {
-        let filters = HashMap::from([
-            ("container".to_owned(), vec![self.container.to_owned()]),
-            ("event".to_owned(), ["die", "kill", "health_status"].map(str::to_owned).into()),
-        ]);
-        let since = Some(format!("{}.{:09}", since.as_second(), since.subsec_nanosecond()));
-        let mut events =
-            pin!(docker.events(Some(EventsOptions { since, until: None, filters: Some(filters) })));
+        let mut events = pin!(events(docker, self.container, since, ["die", "kill", "health_status"]));
         loop {
             let state = match timeout(POLL_INTERVAL, docker.inspect_container(self.container, None)).await {
                 Ok(Ok(container)) => container.state.unwrap_or_default(),
@@ -136,8 +173,8 @@ impl Watcher<'_> {
                 self.report_health(&state);
             }
             match timeout(if is_running { POLL_INTERVAL } else { DRAIN_TIME }, events.next()).await {
-                Ok(Some(Ok(event))) => self.record(event, history),
-                Ok(_) => return None,
+                Ok(Some(event)) => self.record(event, history),
+                Ok(None) => return None,
                 Err(_) if is_running => {}
                 Err(_) => return Some(state),
             }
@@ -146,10 +183,6 @@ impl Watcher<'_> {
 
     fn record(&self, event: EventMessage, history: &mut History) {
         let attributes = event.actor.and_then(|actor| actor.attributes).unwrap_or_default();
-        // The filter also matches containers whose names only begin with this one's.
-        if attributes.get("name").is_none_or(|name| name != self.container) {
-            return;
-        }
         let number = |key: &str| attributes.get(key).and_then(|value| value.parse::<i32>().ok());
         match event.action.as_deref() {
             Some("die") => history.exit_status = Some(number("exitCode").unwrap_or(1).into()),

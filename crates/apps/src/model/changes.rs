@@ -171,6 +171,17 @@ pub fn of_units(old: &Description, new: &Description) -> Vec<String> {
     image.into_iter().chain(lists.into_iter().flatten()).collect()
 }
 
+/// The list for the opposite direction, in which the added keys are removed.
+pub(super) fn reversed(list: &str) -> String {
+    let parts: Vec<String> = list.split(" +").map(|part| part.replace(" -", " +")).collect();
+    parts.join(" -")
+}
+
+/// Whether a variable or a file differs.
+pub fn may_change_secrets(old: &Contents, new: &Contents) -> bool {
+    old.variables() != new.variables() || old.files() != new.files()
+}
+
 /// The differences that only the attachments show.
 pub fn of_contents(old: &Contents, new: &Contents) -> Vec<String> {
     let lists = [

@@ -7,6 +7,7 @@ use corediscover_catalog::schedule::application::UnitName;
 use corediscover_scheduler::model::guard::{CopyReport, CopyState};
 use corediscover_scheduler::model::unit_data::Store;
 
+use super::compose::FailureAction;
 use super::container::VolumeSettings;
 use super::image::repository;
 use super::snapshot::Snapshot;
@@ -39,6 +40,8 @@ pub struct DataOptions {
     pub first_contents: BTreeMap<Store, FirstContent>,
     /// The volumes that machines create, by name.
     pub volumes: BTreeMap<String, VolumeSettings>,
+    /// By service.
+    pub failure_actions: BTreeMap<String, FailureAction>,
 }
 
 /// Data that a machine has to accept as current before its first writer starts.

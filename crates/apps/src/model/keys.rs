@@ -8,6 +8,7 @@ use super::compose::{Project, is_unset};
 const EXTENSIONS: &str =
     "x-routes x-backup x-proxy-protocol x-drain x-job x-pinned x-restart-unhealthy x-schedule x-shared";
 const TOGETHER: &str = "x-together";
+const BACKUP_KEYS: [&str; 5] = ["every", "pause", "exclude", "dump", "restore"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Support {
@@ -92,6 +93,13 @@ const SERVICE_KEYS: &[(&str, Support)] = &[
         Used("By default, one new replica starts before an old one stops."),
     ),
     ("deploy.update_config.monitor", Used("An update is undone if a new replica fails within this time.")),
+    (
+        "deploy.update_config.failure_action",
+        Used(
+            "After a failed deployment, `rollback` also returns a service whose data has no backups to its old version. With \
+             `pause` or `continue`, a service with data keeps the new one.",
+        ),
+    ),
     (EXTENSIONS, Used("These are corediscover's extensions.")),
     ("attach develop", Ignored("it is for development with `docker compose up`")),
     (
@@ -99,8 +107,7 @@ const SERVICE_KEYS: &[(&str, Support)] = &[
         Ignored("only Swarm applies it"),
     ),
     (
-        "deploy.rollback_config deploy.update_config.delay deploy.update_config.failure_action \
-         deploy.update_config.max_failure_ratio",
+        "deploy.rollback_config deploy.update_config.delay deploy.update_config.max_failure_ratio",
         Ignored("an update waits for each replica's health, and is undone at the first failure"),
     ),
     (
@@ -170,9 +177,13 @@ const OTHER_KEYS: &[(&str, Support)] = &[
 
 /// Returns a note for each key that has no effect, and adds a problem for each key that is refused.
 pub fn check(project: &Project, problems: &mut Vec<Problem>) -> Vec<String> {
-    let mut walk = Walk { rows: SERVICE_KEYS, notes: Vec::new(), problems };
-    for (name, service) in project.document.get("services").into_iter().flat_map(entries) {
+    let services = &project.document["services"];
+    let mut walk = Walk { rows: SERVICE_KEYS, services, notes: Vec::new(), problems };
+    for (name, service) in entries(services) {
         walk.visit(&format!("services.{name}."), &[], service);
+        for (label, _) in entries(&service["labels"]).filter(|(label, _)| is_extension(label)) {
+            walk.refuse_extension(&format!("services.{name}.labels.{label}"), label);
+        }
     }
     walk.rows = OTHER_KEYS;
     for (key, value) in entries(&project.document).filter(|(key, _)| *key != "services") {
@@ -188,6 +199,7 @@ fn entries(value: &Value) -> impl Iterator<Item = (&str, &Value)> {
 
 struct Walk<'a> {
     rows: &'static [(&'static str, Support)],
+    services: &'a Value,
     notes: Vec<String>,
     problems: &'a mut Vec<Problem>,
 }
@@ -223,26 +235,41 @@ impl Walk<'_> {
             Some((_, Used(_))) => {}
             Some((_, Ignored(reason))) => self.notes.push(format!("{place} has no effect, because {reason}")),
             Some((_, Refused(reason, fix))) => self.problems.push(Problem::new(place, reason, fix)),
-            None if path == ["x-route"] => {
-                self.problems.push(Problem::new(place, "there is no such key", "write x-routes"));
-            }
-            None if path == ["x-routes"] => {
-                self.problems.push(Problem::new(
-                    place,
-                    "routes belong to a service",
-                    "move the key into the service",
-                ));
-            }
-            None if path.last().is_some_and(|key| key.starts_with("x-")) => {
-                // Outside the services, a map usually holds a YAML anchor.
-                let is_anchor = root.is_empty() && value.is_object();
-                let meant = path.last().filter(|_| !is_anchor).and_then(|key| intended_extension(key));
-                self.notes
-                    .extend(meant.map(|meant| format!("{place}: it has no effect; did you mean {meant}?")));
-            }
+            None if path.last().is_some_and(|key| key.starts_with("x-")) => match path {
+                [key] if root.is_empty() && self.is_anchor(key, value) => {}
+                _ => self.refuse_extension(&place, path[path.len() - 1]),
+            },
             None => self.problems.push(Problem::new(place, "this key is not supported", REMOVE)),
         }
     }
+
+    /// Whether a top-level extension holds a YAML anchor. Compose has resolved it, so only its uses can show that.
+    fn is_anchor(&self, key: &str, value: &Value) -> bool {
+        let is_merged =
+            entries(self.services).any(|(_, service)| service.get(key).is_some_and(Value::is_object));
+        match value {
+            Value::Bool(_) => false,
+            _ if is_merged || contains(self.services, value) => true,
+            Value::Object(keys) => keys.keys().any(|key| !BACKUP_KEYS.contains(&key.as_str())),
+            _ => !is_extension(key),
+        }
+    }
+
+    /// A misplaced `x-backup` or `x-schedule` would leave the operator with a false belief.
+    fn refuse_extension(&mut self, place: &str, key: &str) {
+        let fix = intended_extension(key)
+            .map(|meant| format!("write {meant}, or rename the key if it is for another tool"));
+        self.problems.extend(fix.map(|fix| Problem::new(place, "the key would have no effect", fix)));
+    }
+}
+
+fn contains(outer: &Value, wanted: &Value) -> bool {
+    let mut inner = entries(outer).map(|(_, value)| value).chain(outer.as_array().into_iter().flatten());
+    outer == wanted || inner.any(|value| contains(value, wanted))
+}
+
+fn is_extension(key: &str) -> bool {
+    EXTENSIONS.split(' ').chain([TOGETHER]).any(|known| known == key)
 }
 
 /// Other tools have extensions too, so only one that resembles ours is reported.
@@ -250,14 +277,14 @@ fn intended_extension(key: &str) -> Option<String> {
     if let Some(option @ ("allow" | "timeout")) = key.strip_prefix("x-") {
         return Some(format!("`{option}` in an entry of x-routes"));
     }
+    let key = if ["x-cron", "x-crontab"].contains(&key) { "x-schedule" } else { key };
     let is_similar = |known: &&str| {
         strsim::osa_distance(known, &key.replace('_', "-")) <= 1
             || (key.len() >= "x-pin".len() && known.starts_with(key))
     };
     Some(match EXTENSIONS.split(' ').chain([TOGETHER]).find(is_similar)? {
         TOGETHER => format!("{TOGETHER} at the top level of the file"),
-        similar if similar == key => format!("{key} directly in the service"),
-        similar => similar.to_owned(),
+        similar => format!("{similar} directly in the service"),
     })
 }
 
@@ -283,7 +310,7 @@ pub fn reference() -> String {
     };
     format!(
         "# Compose keys\n\nThis page shows how [`corediscover deploy`](applications.md) treats each key of a Compose \
-         file.\nA key without effect gets a note. A key that is not listed is refused, unless it begins with `x-`.\n\n\
+         file.\nA key without effect gets a note. A key that is not listed is refused, unless it begins with `x-` and does not resemble one of ours.\n\n\
          ## Keys of a service\n\n{}\n## Other keys\n\n{}",
         table(SERVICE_KEYS),
         table(OTHER_KEYS)

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use corediscover_catalog::schedule::application::{ANCHOR_PREFIX, RUN_PREFIX, UnitName};
 use corediscover_catalog::schedule::rows::SignedUnit;
+use corediscover_catalog::volume_backups::Policy;
 use corediscover_scheduler::model::trial::Trial;
 use corediscover_scheduler::model::unit_data::Store;
 
@@ -115,6 +116,17 @@ impl Group {
         remembered
     }
 
+    /// The policies of the members that back up a store.
+    pub fn policies_of<'a>(&'a self, store: &'a Store) -> impl Iterator<Item = &'a Policy> {
+        self.members.iter().filter_map(|member| {
+            let includes = |source: &String| {
+                Store::of_source(&source.replace("%i", member.name().instance))
+                    .is_some_and(|own| own.contains(store))
+            };
+            member.description.backup.as_ref().filter(|policy| policy.sources.iter().any(includes))
+        })
+    }
+
     pub fn resources(&self) -> BTreeSet<Resource> {
         self.descriptions().flat_map(Resource::all_of).collect()
     }
@@ -188,7 +200,10 @@ impl Group {
             };
             let last_resort = match UnitName::parse(name) {
                 Some(name) if has_backup(&name) => {
-                    format!("run `corediscover app -p {} restore {}`", name.application, name.service)
+                    format!(
+                        "run `corediscover fleet replace {node}`, or `corediscover app -p {} restore {}`",
+                        name.application, name.service
+                    )
                 }
                 Some(name) => format!(
                     "or restored elsewhere, run `corediscover app -p {} move --without-data {} HOST`",

@@ -1,7 +1,9 @@
 //! The plan as the commands print it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use corediscover_base::duration;
 use serde::Serialize;
 
 use super::data::{Claim, FirstContent};
@@ -29,7 +31,7 @@ impl PlanSummary {
 
     pub fn text(&self) -> String {
         let mut text = PlanRow::table(&self.plan);
-        if self.plan.iter().all(|row| row.action == Action::Keep) {
+        if self.plan.iter().all(|row| row.action == Action::Keep && row.changes.is_empty()) {
             return text;
         }
         let changes = self
@@ -39,10 +41,16 @@ impl PlanSummary {
         if changes.clone().next().is_some() {
             text = format!("{text}\n{}", table(["SERVICE", "CHANGE"], changes));
         }
-        let data =
-            self.data.iter().map(|row| [row.data.clone(), row.machine.clone(), row.state.word().to_owned()]);
+        let data = self.data.iter().map(|row| {
+            let every = |seconds: u32| {
+                let text = duration::format(Duration::from_secs(seconds.into()));
+                format!("every {}", text.replace("m0s", "m").replace("h0m", "h"))
+            };
+            let backup = row.backup_interval_seconds.map_or_else(|| "none".to_owned(), every);
+            [row.data.clone(), row.machine.clone(), row.state.word().to_owned(), backup]
+        });
         if !self.data.is_empty() {
-            text = format!("{text}\n{}", table(["DATA", "MACHINE", "STATE"], data));
+            text = format!("{text}\n{}", table(["DATA", "MACHINE", "STATE", "BACKUP"], data));
         }
         text
     }
@@ -73,6 +81,8 @@ pub struct DataRow {
     pub data: String,
     pub machine: String,
     pub state: DataState,
+    /// `None` for data without backups.
+    pub backup_interval_seconds: Option<u32>,
 }
 
 impl DataRow {
@@ -88,7 +98,14 @@ impl DataRow {
                     Some(claim) if is_synced || claim.first_content.is_some() => DataState::Copied,
                     Some(_) => DataState::StartsEmpty,
                 };
-                Self { data: store.source().to_owned(), machine: node.clone(), state }
+                let backup_interval_seconds =
+                    group.policies_of(store).map(|policy| policy.interval_seconds).min();
+                Self {
+                    data: store.source().to_owned(),
+                    machine: node.clone(),
+                    state,
+                    backup_interval_seconds,
+                }
             }));
         }
         rows.sort_by(|one, other| one.data.cmp(&other.data));

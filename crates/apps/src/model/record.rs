@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use corediscover_catalog::schedule::application::RECORD_PREFIX as PREFIX;
 use serde::{Deserialize, Serialize};
 
+use super::changes;
+
 /// The number of the entry's format.
 pub const FORMAT: u64 = 1;
 /// The number of successful revisions to which an application can return.
@@ -54,6 +56,20 @@ pub struct Revision {
     pub reason: String,
     pub services: BTreeMap<String, ServiceState>,
     pub finished_jobs: BTreeSet<String>,
+    /// By service. Only a machine that runs a version can read its attachments, so a rollback lists these.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub changes: BTreeMap<String, ContentChange>,
+}
+
+/// The differences between the attachments of two versions. It has names, and no values.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ContentChange {
+    /// The version that was replaced.
+    pub from: String,
+    pub lists: Vec<String>,
+    /// Whether a variable or a file differs, either of which may be a secret.
+    pub has_secrets: bool,
 }
 
 impl Revision {
@@ -151,6 +167,25 @@ impl Record {
         }
     }
 
+    /// The changes that lead from a version of a service back to an earlier one; `None` unless all of them are on record.
+    pub fn changes_back(&self, service: &str, from: &str, to: &str) -> Option<ContentChange> {
+        let (mut all, mut version) =
+            (ContentChange { from: from.to_owned(), ..ContentChange::default() }, from);
+        for revision in self.revisions.iter().rev() {
+            let has_version = revision.services.get(service).is_some_and(|state| state.version == version);
+            let Some(change) = revision.changes.get(service).filter(|_| has_version) else { continue };
+            all.lists.extend(change.lists.iter().map(|list| changes::reversed(list)));
+            all.has_secrets |= change.has_secrets;
+            version = &change.from;
+            if version == to {
+                all.lists.sort();
+                all.lists.dedup();
+                return Some(all);
+            }
+        }
+        None
+    }
+
     /// Numbers a new revision. A repeated command continues the last one, so that its jobs do not run twice.
     pub fn next(&self, new: Revision) -> Revision {
         match self.revisions.last() {
@@ -159,6 +194,7 @@ impl Record {
                 number: last.number,
                 action: last.action.clone(),
                 finished_jobs: last.finished_jobs.clone(),
+                changes: last.changes.clone(),
                 ..new
             },
             last => Revision { number: last.map_or(1, |last| last.number.saturating_add(1)), ..new },

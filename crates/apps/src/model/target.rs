@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use corediscover_catalog::schedule::application::UnitName;
+use corediscover_catalog::volume_backups::Policy;
 
+use super::compose::PAUSE_MILLIS;
 use super::record::{Revision, ServiceState};
 use super::snapshot::Snapshot;
 use super::translate::Translated;
-use super::unit::{Description, version_of};
+use super::unit::{Description, Mount, version_of};
 use super::{Problem, REPLICAS_MAX};
 
 #[derive(Debug, Clone)]
@@ -28,7 +30,9 @@ impl Service {
             depends_on: depends_on.clone(),
             ..Default::default()
         };
-        Self::with_text(&state, sealed)
+        let mut service = Self::with_text(&state, sealed);
+        service.description.backup.clone_from(&translated.backup);
+        service
     }
 
     pub(super) fn with_text(state: &ServiceState, text: String) -> Self {
@@ -81,14 +85,62 @@ impl Target {
             }
             services.insert(service.clone(), stored);
         }
-        Ok(Self { application: application.to_owned(), services })
+        Ok(Self { application: application.to_owned(), services }.with_present_backups(snapshot))
     }
 
-    /// Gives each service with data the version that it runs, which a failed deployment may have left in place.
+    /// Gives stored versions the settings of backups that their data has now, so that only a deployment changes those.
     #[must_use]
-    pub fn with_pinned_as_they_run(mut self, snapshot: &Snapshot) -> Self {
+    pub fn with_present_backups(mut self, snapshot: &Snapshot) -> Self {
+        let versions = snapshot.versions(&self.application);
+        for (name, Service { state, description, .. }) in &mut self.services {
+            let holder =
+                UnitName { application: &self.application, service: name, instance: &state.version }.unit();
+            let stored = snapshot.descriptions.get(&holder).filter(|_| !snapshot.untrusted.contains(&holder));
+            // The commands of a dump are a part of the version.
+            let dump = stored.and_then(|stored| stored.backup.clone()).filter(|policy| policy.has_dump);
+            let mut found: Option<Policy> = None;
+            for mount in description.mounts.iter().filter(|mount| mount.is_writable) {
+                let writers = versions.iter().filter(|(_, version)| version.mounts.contains(mount));
+                // The service may have had another name.
+                let latest = writers.clone().find(|(service, _)| service == name).or(writers.clone().next());
+                let policy = latest.and_then(|(_, version)| version.backup.as_ref());
+                if let Some(policy) = policy.filter(|policy| policy.sources.contains(&mount.source)) {
+                    let empty = || Policy { sources: BTreeSet::new(), ..policy.clone() };
+                    found.get_or_insert_with(empty).sources.insert(mount.source.clone());
+                }
+            }
+            let adapt = |policy: Policy| match dump {
+                Some(dump) => Policy { interval_seconds: policy.interval_seconds, ..dump },
+                None if policy.has_dump => Policy { has_dump: false, pause_millis: PAUSE_MILLIS, ..policy },
+                None => policy,
+            };
+            description.backup = found.map(adapt).or(description.backup.take());
+        }
+        self
+    }
+
+    /// Whether the backups include everything to which a service writes on its machine.
+    pub fn has_backups_of(&self, service: &str) -> bool {
+        let (description, policies) = (&self.services[service].description, self.policies());
+        let mut written = description.mounts.iter().filter(|mount| mount.is_writable);
+        let is_covered = |mount: &Mount| policies.clone().any(|policy| policy.covers(&mount.source));
+        description.rules.pinned && written.all(is_covered)
+    }
+
+    pub fn policies(&self) -> impl Iterator<Item = &Policy> + Clone {
+        self.services.values().filter_map(|service| service.description.backup.as_ref())
+    }
+
+    /// Gives the selected services with data the versions that they run, which a failed deployment may have left in place.
+    #[must_use]
+    pub fn with_pinned_as_they_run(
+        mut self,
+        snapshot: &Snapshot,
+        is_selected: impl Fn(&str) -> bool,
+    ) -> Self {
+        let replicas = snapshot.replicas(&self.application);
         for (name, _) in
-            snapshot.replicas(&self.application).filter(|(_, description)| description.keeps_data())
+            replicas.filter(|(name, description)| description.keeps_data() && is_selected(name.service))
         {
             if let Some(text) = snapshot.trusted_text(&name.unit()) {
                 let first = ServiceState { replicas: 1, parallelism: 1, ..ServiceState::default() };

@@ -1,10 +1,11 @@
 //! The traits through which the operations reach a cluster. They are implemented over SSH, and in memory for tests.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::signer::Signer;
+use corediscover_fleet::data::{Fetch, FetchEvent};
 use corediscover_host::console::Console;
 use corediscover_host::hint::fault;
 use corediscover_scheduler::model::guard::{self, CopyReport};
@@ -14,6 +15,7 @@ use corediscover_scheduler::operations::signers::KeyFiles;
 use serde::Deserialize;
 
 use super::process::Process;
+use crate::model::backups::BackupFacts;
 use crate::model::container::VolumeSettings;
 use crate::model::image::Inspection;
 use crate::model::machine_call::{Call, Reply};
@@ -131,6 +133,28 @@ pub(super) trait Host {
 
     /// Copies a path of the workstation to a store without data.
     fn upload(&self, source: &Path, store: &Store) -> anyhow::Result<()>;
+
+    /// The machine's restic and disks, and the sizes of these stores. A missing store is empty.
+    fn backup_facts(&self, stores: &[Store]) -> anyhow::Result<BackupFacts>;
+
+    /// The directories above the stores that a fetch would create.
+    fn missing_parents(&self, stores: &[Store]) -> anyhow::Result<BTreeSet<PathBuf>>;
+
+    /// Fetches a backup. It replaces the staged copies of earlier attempts, and ends if `observe` fails.
+    fn fetch(
+        &self,
+        fetch: Fetch,
+        observe: &mut dyn FnMut(FetchEvent) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()>;
+
+    /// Puts the fetched data of the attempt `id` in place. Returns the paths at which the earlier data was set aside.
+    fn activate(&self, id: &str, stores: &[Store]) -> anyhow::Result<Vec<String>>;
+
+    /// Removes the fetched data of any attempt.
+    fn discard(&self, stores: &[Store]) -> anyhow::Result<()>;
+
+    /// Stops units through systemd, for a machine that gets no orders from the cluster. Returns when they have ended.
+    fn stop_units(&self, units: &[String]) -> anyhow::Result<()>;
 
     /// Deletes a volume or path if it exists. The deletion of a volume fails while a container uses it.
     fn delete_store(&self, store: &Store) -> anyhow::Result<Completion>;

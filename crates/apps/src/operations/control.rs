@@ -19,7 +19,7 @@ use super::ssh::connect;
 use super::stopping::without_replicas;
 use super::stored_record::StoredRecord;
 use super::submission::{Signed, destroy};
-use super::{Access, Reporter, UNCHANGED, diagnosis, refusal};
+use super::{Access, Reporter, UNCHANGED, cutover, diagnosis, refusal};
 use crate::model::REPLICAS_MAX;
 use crate::model::record::{Outcome, ROLLBACK, Record};
 use crate::model::restart::{self, Restart};
@@ -44,8 +44,13 @@ impl Control<'_> {
         self.through(&connect(self.access, reporter.console)?).scale(counts, reporter)
     }
 
-    pub fn rollback(&self, number: Option<u64>, reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
-        self.through(&connect(self.access, reporter.console)?).rollback(number, reporter)
+    pub fn rollback(
+        &self,
+        number: Option<u64>,
+        is_confirmed: bool,
+        reporter: &mut Reporter<'_>,
+    ) -> anyhow::Result<u8> {
+        self.through(&connect(self.access, reporter.console)?).rollback(number, is_confirmed, reporter)
     }
 
     pub fn restart(&self, services: &[String], reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
@@ -88,10 +93,11 @@ pub(super) struct Controller<'a> {
 }
 
 impl Controller<'_> {
-    /// Applies a revision that consists of stored versions.
+    /// Applies a revision that consists of stored versions. `is_confirmed` skips the question about secrets and data.
     fn revise(
         &self,
         services: &[String],
+        is_confirmed: bool,
         reporter: &mut Reporter<'_>,
         choose: impl FnOnce(&Record, &Snapshot) -> anyhow::Result<Request>,
     ) -> anyhow::Result<u8> {
@@ -101,15 +107,20 @@ impl Controller<'_> {
         stored.reconcile(&remote, &snapshot, reporter.console);
         let only = (!services.is_empty()).then(|| services.iter().cloned().collect());
         let request = Request { only, ..choose(&stored.record, &snapshot).context(UNCHANGED)? };
-        let checked = request.check(&remote, &stored, snapshot, reporter).context(UNCHANGED)?;
+        let mut checked = request.check(&remote, &stored, snapshot, reporter).context(UNCHANGED)?;
         checked.check_reach(&remote).context(UNCHANGED)?;
         checked.warn(&remote, reporter);
+        checked.compare(&remote, &stored.record);
+        reporter.line(&checked.summary(&remote).text());
+        if !is_confirmed {
+            checked.confirm_return(reporter.console).context(UNCHANGED)?;
+        }
         checked.apply(&remote, &mut stored, &Sealer::default(), reporter)
     }
 
     pub(super) fn scale(&self, counts: &[(String, u32)], reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
         let services: Vec<String> = counts.iter().map(|(name, _)| name.clone()).collect();
-        self.revise(&services, reporter, |record, snapshot| {
+        self.revise(&services, true, reporter, |record, snapshot| {
             // Scaling starts from the last successful revision, so it would undo a part of the interrupted one.
             if let Some(last) = record.revisions.last()
                 && last.outcome == Outcome::Unfinished
@@ -146,8 +157,13 @@ impl Controller<'_> {
         })
     }
 
-    pub(super) fn rollback(&self, number: Option<u64>, reporter: &mut Reporter<'_>) -> anyhow::Result<u8> {
-        self.revise(&[], reporter, |record, snapshot| {
+    pub(super) fn rollback(
+        &self,
+        number: Option<u64>,
+        is_confirmed: bool,
+        reporter: &mut Reporter<'_>,
+    ) -> anyhow::Result<u8> {
+        self.revise(&[], is_confirmed, reporter, |record, snapshot| {
             let revision = record.rollback_target(number).ok_or_else(|| {
                 let which =
                     number.map_or("an earlier revision".to_owned(), |number| format!("a revision {number}"));
@@ -166,6 +182,7 @@ impl Controller<'_> {
         let remote = &Remote::new(self.connection)?;
         let mut stored = StoredRecord::read_idle(remote, self.application, reporter.console)?;
         let snapshot = remote.existing(self.application, services)?;
+        cutover::refuse_during_restore(self.application, &snapshot.overview)?;
         let mut restarts = restart::plan(self.application, services, &snapshot);
         if let Some(idle) = services.iter().find(|service| !restarts.contains_key(*service)) {
             return Err(without_replicas(self.application, idle, &snapshot));

@@ -14,7 +14,7 @@ use super::driver::Driver;
 use super::remote::Remote;
 use super::stored_record::StoredRecord;
 use super::submission::{Signed, update_anchors};
-use super::{Reporter, diagnosis};
+use super::{Reporter, cutover, diagnosis};
 use crate::model::pinning::{self, Member};
 use crate::model::resources::Resource;
 use crate::model::rollout::Rollout;
@@ -35,6 +35,7 @@ impl Controller<'_> {
         let remote = Remote::new(self.connection)?;
         let mut stored = StoredRecord::read_idle(&remote, self.application, reporter.console)?;
         let snapshot = remote.existing(self.application, &[service.to_owned()])?;
+        cutover::refuse_during_restore(self.application, &snapshot.overview)?;
         let found = snapshot.replicas(self.application).find(|(name, description)| {
             name.service == service
                 && description.rules.pinned

@@ -17,7 +17,7 @@ use super::remote::Remote;
 use super::ssh::connect;
 use super::stored_record::StoredRecord;
 use super::submission::{self, Signed};
-use super::{Access, Reporter, UNCHANGED, cleanup, data, diagnosis, unknown_application};
+use super::{Access, Reporter, UNCHANGED, cleanup, cutover, data, diagnosis, unknown_application};
 use crate::model::local::{DATA_DIRECTORY, sent_directory};
 use crate::model::machine_request;
 use crate::model::rollout::Rollout;
@@ -48,6 +48,7 @@ pub(super) fn remove(
     if units.is_empty()
         && snapshot.anchors(application).next().is_none()
         && stored.record.revisions.is_empty()
+        && !snapshot.overview.cutovers.contains_key(application)
     {
         return Err(unknown_application(application));
     }
@@ -70,6 +71,7 @@ pub(super) fn remove(
         {
             return Err(diagnosis::explain(remote, &failure, begin));
         }
+        remote.cluster.change(Vec::from_iter(cutover::removal(application, &snapshot.overview)))?;
         // Stopped containers would keep their volumes and images.
         for Placed { host, units, .. } in containers::placed(remote, application, &snapshot) {
             host.containers(&machine_request::Request::Remove { units })?;

@@ -10,11 +10,10 @@ use super::containers::{self, Placed};
 use super::remote::Remote;
 use super::revision::Checked;
 use super::{Reporter, https};
-use crate::model::changes::{self, Contents};
+use crate::model::changes::Contents;
 use crate::model::data::{ChangedFile, FirstContent};
 use crate::model::exposure::Exposure;
 use crate::model::machine_call::Call;
-use crate::model::plan::Action;
 use crate::model::plan_summary::PlanSummary;
 use crate::model::record::Outcome;
 use crate::model::schemes::Schemes;
@@ -36,8 +35,7 @@ struct Document<'a> {
 
 impl Checked {
     pub(super) fn summary(&self, remote: &Remote<'_>) -> PlanSummary {
-        let mut summary =
-            PlanSummary::new(&self.plan, &self.request.target, &self.changes(remote), &self.claims);
+        let mut summary = PlanSummary::new(&self.plan, &self.request.target, &self.differences, &self.claims);
         if self.has_routes() {
             let endpoints = summary.plan.iter_mut().flat_map(|row| &mut row.endpoints);
             https::schemes(remote).after_deployment().correct(endpoints);
@@ -49,40 +47,6 @@ impl Checked {
         let mut exposures =
             self.request.target.services.values().flat_map(|service| &service.description.exposures);
         exposures.any(|exposure| matches!(exposure, Exposure::Route { .. }))
-    }
-
-    /// The differences of each service that gets a new version.
-    fn changes(&self, remote: &Remote<'_>) -> BTreeMap<String, Vec<String>> {
-        let request = &self.request;
-        let installed = self.installed_contents(remote, |service| {
-            request.contents.contains_key(service)
-                && self.plan.services.get(service).is_some_and(|part| part.action == Action::Update)
-        });
-        let adopted = request.adoption.iter().flat_map(|takeover| &takeover.adoption.containers);
-        let mut all = BTreeMap::new();
-        for (name, new) in
-            request.target.services.iter().filter(|(name, _)| self.plan.services.contains_key(*name))
-        {
-            let (contents, container) =
-                (request.contents.get(name), adopted.clone().find(|one| one.service == *name));
-            if let Some((container, contents)) = container.zip(contents) {
-                all.insert(name.clone(), changes::of_adoption(container, &new.description, contents));
-            } else if let Some(old) =
-                self.before.services.get(name).filter(|old| old.state.version != new.state.version)
-            {
-                let mut found = changes::of_units(&old.description, &new.description);
-                let compared = installed.get(name).zip(contents);
-                found.extend(compared.into_iter().flat_map(|(old, new)| changes::of_contents(old, new)));
-                let rest = if compared.is_some() {
-                    "restart or stop settings, or the release"
-                } else {
-                    "variables, files or settings"
-                };
-                found.extend(found.is_empty().then(|| rest.to_owned()));
-                all.insert(name.clone(), found);
-            }
-        }
-        all
     }
 
     /// The contents of the running versions of some services, by service. Only a machine may read them.

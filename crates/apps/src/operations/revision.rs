@@ -5,20 +5,23 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use corediscover_catalog::network::Topology;
+use corediscover_catalog::schedule::cutovers::CutoverKind;
 use corediscover_catalog::schedule::detail;
 use corediscover_catalog::schedule::rows::Phase;
+use corediscover_catalog::volume_backups::SetName;
 use corediscover_host::console::{EXIT_FAILED, EXIT_SUCCESS};
 use corediscover_host::hint;
 use corediscover_scheduler::operations::sealing::Sealer;
 use serde_json::json;
 
 use super::adoption::Takeover;
+use super::cutover::{self, OwnCutover};
 use super::data::{self, DataCheck};
 use super::driver::Driver;
 use super::remote::Remote;
 use super::stored_record::StoredRecord;
 use super::submission::{self, Signed};
-use super::{Reporter, UNCHANGED, cleanup, diagnosis, refusal};
+use super::{Reporter, UNCHANGED, backups, cleanup, diagnosis, refusal};
 use crate::model::adoption::Adoption;
 use crate::model::changes::Contents;
 use crate::model::clashes;
@@ -55,6 +58,10 @@ pub(super) struct Checked {
     /// The facts about data that the plan's table does not show.
     pub warnings: Vec<String>,
     pub claims: Vec<Claim>,
+    /// The changes of each service, for the plan.
+    pub differences: BTreeMap<String, Vec<String>>,
+    /// The sets whose first backup must succeed, because their data exists already.
+    pub unproven: Vec<SetName>,
     /// The application as it runs.
     pub before: Target,
     pub revision: Revision,
@@ -93,6 +100,8 @@ impl Request {
             plan,
             warnings: Vec::new(),
             claims: Vec::new(),
+            differences: BTreeMap::new(),
+            unproven: Vec::new(),
             before: Target::default(),
             revision,
             snapshot,
@@ -110,6 +119,7 @@ impl Request {
         snapshot: Snapshot,
         reporter: &mut Reporter<'_>,
     ) -> anyhow::Result<Checked> {
+        cutover::refuse_during_restore(&self.target.application, &snapshot.overview)?;
         let revision = stored.record.next(Revision {
             time: remote.process.timestamp().as_second(),
             action: self.action.clone(),
@@ -165,9 +175,13 @@ impl Checked {
         let inactive = self.plan.inactive.iter().map(|wanted| (wanted, Phase::Inactive));
         let replicas =
             self.plan.wanted().filter(|wanted| !wanted.is_stored).map(|wanted| (wanted, Phase::Launched));
-        Signed::new(remote, &self.snapshot.overview, inactive.chain(replicas), sealer, reporter.console)
+        let overview = &self.snapshot.overview;
+        let amended =
+            self.plan.amended.iter().map(|wanted| (wanted, overview.units[&wanted.unit.name].desired));
+        Signed::new(remote, overview, inactive.chain(replicas).chain(amended), sealer, reporter.console)
     }
 
+    /// The caller has printed the plan.
     pub(super) fn apply(
         mut self,
         remote: &Remote<'_>,
@@ -176,13 +190,13 @@ impl Checked {
         reporter: &mut Reporter<'_>,
     ) -> anyhow::Result<u8> {
         let summary = self.summary(remote);
-        reporter.line(&summary.text());
         let replicas = ReplicaRow::all(self.application(), &self.snapshot);
         let is_settled = self.plan.changes_nothing()
             && self.revision.outcome == Outcome::Succeeded
             && stored.record.lease.is_none()
             && !stored.is_corrected
             && self.claims.is_empty()
+            && !self.snapshot.overview.cutovers.contains_key(self.application())
             && replicas
                 .iter()
                 .filter(|row| self.plan.services.contains_key(&row.service))
@@ -226,6 +240,7 @@ impl Checked {
         }
         if error.is_none() && self.request.runs_jobs {
             cleanup::sign_again(remote, self.application(), &self.snapshot, reporter.console)?;
+            error = backups::deployment::take_first(remote, &self.unproven, reporter)?;
         }
         self.report(remote, &summary, is_settled, error.as_deref(), reporter)
     }
@@ -236,14 +251,29 @@ impl Checked {
         driver: &mut Driver<'_, '_>,
         signed: &Signed,
     ) -> anyhow::Result<Option<String>> {
-        let stopped =
-            self.request.adoption.as_ref().map(|takeover| takeover.stop_compose(driver, &self.snapshot));
-        let result = stopped.unwrap_or(Ok(())).and_then(|()| self.execute(driver, signed));
+        let (remote, application) = (driver.remote, self.application().to_owned());
+        let Some(takeover) = &self.request.adoption else {
+            // An adoption may have been interrupted after its success.
+            let leftover = cutover::removal(&application, &self.snapshot.overview);
+            let error = self.execute(driver, signed)?;
+            return remote
+                .cluster
+                .change(Vec::from_iter(leftover.filter(|_| error.is_none())))
+                .map(|()| error);
+        };
+        let kind = CutoverKind::Adoption { node: takeover.adoption.node.clone() };
+        let row =
+            OwnCutover::begin(remote, &application, &self.snapshot.overview, kind).context(UNCHANGED)?;
+        let result =
+            takeover.stop_compose(driver, &self.snapshot).and_then(|()| self.execute(driver, signed));
         let Some(takeover) = &self.request.adoption else { return result };
         let resume = "to finish, repeat `corediscover deploy --adopt`. To return to Compose, run `corediscover app rm`, and \
                       see \"The way back\" in the manual";
         match &result {
-            Ok(None) => driver.reporter.console.note(&takeover.success_note()),
+            Ok(None) => {
+                row.end(Vec::new())?;
+                driver.reporter.console.note(&takeover.success_note());
+            }
             Err(_) if driver.interruption.is_pending() => {
                 driver
                     .reporter
@@ -251,7 +281,9 @@ impl Checked {
                     .note(&format!("warning: Compose's containers are stopped\nhint: {resume}"));
             }
             _ => {
-                if let Err(error) = takeover.give_back(driver, self.request.timeout) {
+                if let Err(error) =
+                    takeover.give_back(driver, self.request.timeout).and_then(|()| row.end(Vec::new()))
+                {
                     let cause = hint::causes(&error);
                     driver.reporter.console.note(&format!(
                         "warning: the return to Compose is incomplete: {cause}\nhint: {resume}"
@@ -280,9 +312,17 @@ impl Checked {
         {
             rollout.ignore_unready(&self.plan, &self.snapshot.overview);
         }
-        if let Some(previous) = previous.as_ref().filter(|_| self.request.runs_jobs) {
-            rollout.monitor_updates(&self.plan, &self.request.target, previous);
+        if let Some(previous) = &previous {
+            // A command without changes is meant to make all services healthy, and a later revision may have broken one.
+            if !self.plan.changes_nothing() {
+                let since = driver.stored.record.revisions.iter().filter(|one| one.number >= previous.number);
+                rollout.tolerate_unchanged(&self.plan, &self.request.target, &since.collect::<Vec<_>>());
+            }
+            if self.request.runs_jobs {
+                rollout.monitor_updates(&self.plan, &self.request.target, previous);
+            }
         }
+        let origin = self.origin(remote, &driver.stored.record, previous)?;
         driver.stored.record.store(self.revision.clone());
         driver.stored.save(remote)?;
         let failure = self.roll_out(driver, signed, &mut rollout)?;
@@ -299,10 +339,7 @@ impl Checked {
                 (Outcome::Failed, reason.clone().unwrap_or_default());
             driver.stored.record.store(self.revision.clone());
             driver.stored.save(remote)?;
-            if self
-                .undo(driver, previous.as_ref(), &rollout, failure)
-                .context("the rollback has failed too")?
-            {
+            if self.undo(driver, origin.as_ref(), &rollout, failure).context("the rollback has failed too")? {
                 self.revision.outcome = Outcome::RolledBack;
             }
         } else {
@@ -352,6 +389,7 @@ impl Checked {
         }
         submission::update_anchors(driver.remote, &target.application, snapshot)?;
         signed.store(driver.remote, &snapshot.overview, &plan.inactive)?;
+        signed.store(driver.remote, &snapshot.overview, &plan.amended)?;
         driver.run(rollout, signed)
     }
 }

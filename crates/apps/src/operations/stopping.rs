@@ -15,7 +15,7 @@ use super::driver::Driver;
 use super::remote::Remote;
 use super::stored_record::StoredRecord;
 use super::submission::{Signed, destroy};
-use super::{Reporter, UNCHANGED, diagnosis};
+use super::{Reporter, UNCHANGED, cutover, diagnosis};
 use crate::model::enumerate;
 use crate::model::restart::STAND_IN;
 use crate::model::rollout::Rollout;
@@ -75,6 +75,7 @@ impl Controller<'_> {
         let remote = &Remote::new(self.connection)?;
         let mut stored = StoredRecord::read_idle(remote, self.application, reporter.console)?;
         let snapshot = remote.existing(self.application, services)?;
+        cutover::refuse_during_restore(self.application, &snapshot.overview)?;
         let revision = stored.record.revisions.last().cloned().unwrap_or_default();
         let selected = with_dependencies(services, &revision.services);
         let mut units = self.units(&snapshot, |name| {

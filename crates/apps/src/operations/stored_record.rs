@@ -70,6 +70,7 @@ pub(super) fn all(
     Ok(records)
 }
 
+#[derive(Default)]
 pub(super) struct StoredRecord {
     pub record: Record,
     application: String,

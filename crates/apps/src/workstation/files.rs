@@ -96,9 +96,17 @@ fn list(path: &Path) -> Tree {
         // A small file is sent whether or not git tracks it.
         let is_tracked = matches!(root.kind, EntryKind::File { bytes, .. } if bytes > BYTES_MAX as u64)
             && git::is_tracked(&walk.root);
-        walk.tree.entries.insert(ROOT.to_owned(), Entry { is_tracked, ..root });
+        let is_database = matches!(root.kind, EntryKind::File { .. }) && is_sqlite(&walk.root);
+        walk.tree.entries.insert(ROOT.to_owned(), Entry { is_tracked, is_database, ..root });
     }
     walk.tree
+}
+
+/// The header is specified in <https://www.sqlite.org/fileformat.html>.
+fn is_sqlite(path: &Path) -> bool {
+    let mut header = [0; 16];
+    File::open(path).and_then(|mut file| file.read_exact(&mut header)).is_ok()
+        && header == *b"SQLite format 3\0"
 }
 
 struct Walk {

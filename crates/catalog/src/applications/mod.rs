@@ -5,6 +5,7 @@
 //! assigns the addresses when it applies that command.
 
 mod derivation;
+pub mod strays;
 mod table;
 #[cfg(test)]
 mod tests;

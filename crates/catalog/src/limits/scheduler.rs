@@ -27,7 +27,7 @@ const NAME_BYTES_MAX: usize = 256;
 const NAMES_MAX: usize = 1024;
 /// Enough for a full metadata file together with the agent's `node_meta`.
 const METADATA_BYTES_MAX: usize = 64 << 10;
-/// Maximum size of a transfer, which every overview contains.
+/// Maximum size of a transfer or a cutover, which every overview contains.
 const TRANSFER_BYTES_MAX: usize = 64 << 10;
 
 fn check(what: &'static str, found: usize, limit: usize, fix: &'static str) -> Result<(), LimitError> {
@@ -61,6 +61,16 @@ pub fn prepare_changes(changes: &mut [Change]) -> Result<(), String> {
             let bytes = serde_json::to_vec(transfer).map_err(|error| error.to_string())?.len();
             check("the size in bytes of the names in a move", bytes, TRANSFER_BYTES_MAX, "move less at once")
                 .map_err(|error| error.to_string())?;
+        }
+        if let Change::SetCutover { cutover, .. } = change {
+            let bytes = serde_json::to_vec(cutover).map_err(|error| error.to_string())?.len();
+            check(
+                "the size in bytes of the names in a restore",
+                bytes,
+                TRANSFER_BYTES_MAX,
+                "use fewer replicas",
+            )
+            .map_err(|error| error.to_string())?;
         }
         let Change::Put(submission) = change else { continue };
         let bytes = serde_json::to_vec(&submission.parsed).map_err(|error| error.to_string())?.len();

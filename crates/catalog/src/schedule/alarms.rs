@@ -74,6 +74,7 @@ pub(super) fn of(overview: &Overview, table: &Schedule) -> Vec<Alarm> {
     of_units(overview, table, &mut alarms);
     of_templates(overview, table, &mut alarms);
     of_applications(overview, &mut alarms);
+    alarms.extend(overview.cutovers.iter().map(|(application, cutover)| cutover.alarm(application)));
     of_scheduled_jobs(overview, &mut alarms);
     alarms
 }
@@ -145,14 +146,19 @@ fn of_lost_pin(name: &str, node: &str, problem: &str, table: &Schedule) -> Alarm
         let restore = format!("corediscover app -p {application} restore {service}{index}");
         return alarm(
             message,
-            &format!("{problem}. On your workstation, `{restore}` starts it elsewhere from its backup"),
+            &format!(
+                "{problem}. On your workstation, `{}` starts all services of a dead machine elsewhere from their \
+                 backups, and `{restore}` only this one",
+                fleet("replace", node)
+            ),
             format!(
                 "corediscover fleet list-machines # bring {node} back with its disks, or restore a backup"
             ),
         );
     }
     // `fleet unpin` would leave the anchors, and the services that share the data, on the lost machine.
-    if UnitName::parse(name).is_some_and(|name| name.replica().is_some()) {
+    let has_rule = table.units.get(name).is_some_and(|unit| unit.parsed.rules.pinned);
+    if has_rule && UnitName::parse(name).is_some_and(|name| name.replica().is_some()) {
         return alarm(
             message,
             &format!(
@@ -184,6 +190,16 @@ fn of_units(overview: &Overview, table: &Schedule, alarms: &mut Vec<Alarm>) {
             continue;
         }
         let pin = overview.pins.get(name).filter(|_| unit.desired > Phase::Inactive);
+        alarms.extend(pin.filter(|_| unit.has_changed_files()).map(|pin| {
+            alarm(
+                format!("{name} has changed a sent file, which has no backup"),
+                &format!(
+                    "it stays on {} until a deployment makes the file data, or declares the changes unneeded",
+                    pin.node
+                ),
+                "corediscover deploy # on your workstation".to_owned(),
+            )
+        }));
         if let Some(PinView { node, problem: Some(problem) }) =
             pin.filter(|_| unit.current().next().is_none())
         {

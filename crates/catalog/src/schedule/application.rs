@@ -38,6 +38,18 @@ pub const BUNDLE_DIRECTORY: &str = "/var/lib/apps/.bundles";
 /// The start of a unit's command that runs our binary. Every way of installing it uses one of these directories.
 pub const PROGRAM: &str = "/usr/bin/env PATH=/opt/bin:/usr/local/bin:/usr/bin:/bin corediscover";
 
+/// Begins the rules that differ between the replicas of one version.
+pub const RULES_HEADER: &str = "\n# The rules of this replica.\n[X-Fleet]\n";
+
+pub fn without_replica_rules(text: &str) -> &str {
+    text.split_once(RULES_HEADER).map_or(text, |(version, _)| version)
+}
+
+/// Whether a unit can change from one text to the other while it keeps running.
+pub fn is_same_version(name: &str, old: &str, new: &str) -> bool {
+    old == new || (name.starts_with(PREFIX) && without_replica_rules(old) == without_replica_rules(new))
+}
+
 /// The parts of a unit name of the form `app.APPLICATION.SERVICE@INSTANCE.service`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UnitName<'a> {

@@ -8,6 +8,7 @@ use corediscover_base::unit_name::is_template;
 use serde::{Deserialize, Serialize};
 
 use super::attachments::{Attachments, check_digest};
+use super::cutovers::Cutover;
 use super::inventory::{PushedImage, normalize_reference};
 use super::rows::{Drain, ParsedUnit, Phase, Placement, SignedUnit, Slot, Unit};
 use super::transfers::TransferChange;
@@ -67,6 +68,12 @@ pub enum Change {
         image: Option<PushedImage>,
     },
     Transfer(TransferChange),
+    /// Begins, takes over or ends the cutover of an application. It fails unless the present one has the id `replaces`.
+    SetCutover {
+        application: String,
+        replaces: Option<String>,
+        cutover: Option<Cutover>,
+    },
 }
 
 /// A new unit, or a new version of a unit.
@@ -149,6 +156,9 @@ impl Change {
                 image.as_ref().map_or(Ok(()), |image| check_image_ids(reference, &image.ids))
             }
             Self::Transfer(change) => check_transfer(change),
+            Self::SetCutover { application, .. } => {
+                check_word("the name of an application", application, ID_BYTES_MAX)
+            }
             Self::Grace { seconds } if !GRACE_SECONDS.contains(seconds) => {
                 Err("the grace period must be between 10s and 24h".to_owned())
             }
@@ -243,6 +253,9 @@ impl Schedule {
                 self.pushed.remove(reference);
             }
             Change::Transfer(change) => self.change_transfer(change)?,
+            Change::SetCutover { application, replaces, cutover } => {
+                self.set_cutover(application, replaces.as_ref(), cutover.as_ref())?;
+            }
         }
         self.extended |= change.is_extended();
         self.uses_pins |= change.uses_pins();

@@ -16,6 +16,8 @@ pub const LASTING_CONTAINERS: &str = "lasting-containers";
 pub const CONTAINER_FORMAT_2: &str = "container-format-2";
 /// The ability of a machine to take and to hold the backups of volumes.
 pub const VOLUME_BACKUPS: &str = "volume-backups";
+/// The ability of an executor to apply new rules to a replica without restarting it.
+pub const REPLICA_RULES: &str = "replica-rules";
 /// A machine reports this among its abilities while its containers cannot resolve names. It is negative, because earlier
 /// executors do not check.
 pub const WITHOUT_RESOLVER: &str = "without-resolver";

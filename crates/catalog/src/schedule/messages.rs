@@ -65,6 +65,9 @@ pub struct UnitState {
     pub detail: String,
     /// The names of the unit's registered services.
     pub services: BTreeSet<String>,
+    /// Whether a replica has changed a file that was sent with it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_changed_files: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -11,6 +11,7 @@ pub mod attachments;
 pub mod board;
 pub mod change;
 pub mod cron;
+pub mod cutovers;
 pub mod detail;
 mod handover;
 pub mod history;

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Schedule;
 use super::board::Board;
+use super::cutovers::Cutover;
 use super::inventory::{Inventory, PushedImage};
 use super::messages::{Health, UnitState};
 use super::pins::PinView;
@@ -59,6 +60,9 @@ pub struct Overview {
     /// By id.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub transfers: BTreeMap<String, Transfer>,
+    /// By application.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub cutovers: BTreeMap<String, Cutover>,
     /// The machines that a global unit leaves out although its rules allow them: the reasons by unit and node name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub skipped: BTreeMap<String, BTreeMap<String, String>>,
@@ -140,6 +144,10 @@ fn reason_line(reasons: &BTreeMap<String, String>) -> String {
 }
 
 impl UnitView {
+    pub fn has_changed_files(&self) -> bool {
+        self.current().any(|(_, copy)| copy.state.has_changed_files)
+    }
+
     /// The copies that are neither moving away nor stopping.
     pub fn current(&self) -> impl Iterator<Item = (&String, &CopyView)> {
         self.copies.iter().filter(|(_, copy)| copy.role == Role::Current)
@@ -232,6 +240,7 @@ impl Schedule {
                 .collect(),
             pushed: self.pushed.clone().into_iter().collect(),
             transfers: self.transfers.clone().into_iter().collect(),
+            cutovers: self.cutovers.clone().into_iter().collect(),
         };
         overview.alarms = super::alarms::of(&overview, self);
         overview

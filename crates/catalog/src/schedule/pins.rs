@@ -1,6 +1,6 @@
 //! Pins, which tie a unit to the disks that hold its data.
 //!
-//! `Pinned=true` makes the leader create a pin, and only an operator removes one. A pin outlives the rule and the
+//! `Pinned=true` or local data makes the leader create a pin, and only an operator removes one. A pin outlives the rule and the
 //! unit, because neither a rollback to an older file nor `destroy` followed by `start` may lose the data.
 
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use super::Schedule;
 use super::change::ChangeError;
 use super::messages::Report;
 use super::requirements::Requirements;
-use super::rows::{Presence, Role, Unit};
+use super::rows::{Drain, Presence, Role, Unit};
 
 /// The first protocol version with pins.
 pub const PROTOCOL: u32 = 9;
@@ -160,13 +160,24 @@ impl Schedule {
     }
 
     /// Pins the units that need it to the machines of their copies, and returns the pins that have changed.
-    pub fn update_pins(&mut self) -> Vec<(String, Option<Pin>)> {
+    /// `has_data` selects further units, by their name and the report of their machine.
+    pub fn update_pins(
+        &mut self,
+        has_data: impl Fn(&Self, &str, &Report) -> bool,
+    ) -> Vec<(String, Option<Pin>)> {
         let update = |(name, unit): (&String, &Arc<Unit>)| {
             let first = || {
-                let placement = self.placements.get(name).filter(|_| self.needs_pin(unit))?;
+                let placement = self.placements.get(name)?;
                 // During a move, the data is still on the old machine.
                 let node = placement.node(Role::Outgoing).or(placement.node(Role::Current))?;
-                Some(Pin::new(node, &self.machines.get(node)?.report, self.epoch + 1))
+                let machine = self.machines.get(node)?;
+                // An operator who has released a unit from a dead or drained machine wants it to leave.
+                let is_settled = placement.slots.len() == 1
+                    && machine.presence != Presence::Dead
+                    && machine.drain == Drain::Off
+                    && !unit.parsed.rules.global;
+                (self.needs_pin(unit) || (is_settled && has_data(self, name, &machine.report)))
+                    .then(|| Pin::new(node, &machine.report, self.epoch + 1))
             };
             let pin = self.pins.get(name).cloned().or_else(first)?;
             let report = &self.machines.get(&pin.node)?.report;

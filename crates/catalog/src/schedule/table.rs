@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::GRACE;
 use super::attachments::Attachments;
 use super::change::Change;
+use super::cutovers::{self, Cutover};
 use super::history::History;
 use super::inventory::{Inventory, PushedImage};
 use super::messages::{Assignment, Plan, Report};
@@ -66,6 +67,9 @@ pub struct Schedule {
     /// By id.
     #[serde(with = "pairs", skip_serializing_if = "OrdMap::is_empty")]
     pub transfers: OrdMap<String, Transfer>,
+    /// By application.
+    #[serde(with = "pairs", skip_serializing_if = "OrdMap::is_empty")]
+    pub cutovers: OrdMap<String, Cutover>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,7 +107,9 @@ pub struct Decision {
 impl ScheduleCommand {
     /// The protocol version that the command needs.
     pub(crate) fn protocol(&self) -> u32 {
+        let is_cutover = |change: &Change| matches!(change, Change::SetCutover { .. });
         match self {
+            Self::Change(changes) if changes.iter().any(is_cutover) => cutovers::PROTOCOL,
             Self::Change(changes) if changes.iter().any(Change::is_extended) => EXTENDED_PROTOCOL,
             Self::Change(changes) if changes.iter().any(Change::uses_pins) => pins::PROTOCOL,
             Self::Decide(decision) if !decision.pins.is_empty() => pins::PROTOCOL,

@@ -110,6 +110,9 @@ impl Command {
             Self::Table(TableCommand::Schedule(command)) => command.protocol(),
             Self::Table(TableCommand::ClusterCa(command)) => command.protocol(),
             Self::Table(TableCommand::Acme(AcmeCommand::SetToken { .. })) => TOKENS_PROTOCOL,
+            Self::Table(TableCommand::VolumeBackups(command)) if command.is_extended() => {
+                crate::volume_backups::EXTENDED_PROTOCOL
+            }
             Self::Table(command) => command.protocol().max(crate::state::syntax_version::of(command)),
             Self::Batch(commands) => commands.iter().map(Self::protocol).max().unwrap_or(protocol::FIRST),
             Self::KvWrite(write) if write.condition.is_lock() => Sessions::PROTOCOL,

@@ -16,6 +16,7 @@ use crate::acme::{self, Acme, Bundle};
 use crate::alerts::{self, Alerts, DiskWatch};
 use crate::backups::{self, Backups};
 use crate::schedule::Schedule;
+use crate::schedule::inventory::REPLICA_RULES;
 use crate::schedule::overview::{ScheduleQuery, ScheduleRows};
 use crate::volume_backups::{self, Access, AccessQuery, VolumeBackups};
 
@@ -289,8 +290,12 @@ impl Catalog {
             }
             ServerQuery::VolumeAccess(query) => {
                 let table = self.table::<VolumeBackups>();
-                let rows =
-                    ServerRows::VolumeAccess(Box::new(table.access(query, self.table(), self.table())));
+                let mut access = table.access(query, self.table(), self.table());
+                // The backup service of release 0.5 cannot decode the rows that the others would then write.
+                let mut machines = self.table::<Schedule>().machines.values();
+                access.is_extended = self.protocol() >= crate::volume_backups::EXTENDED_PROTOCOL
+                    && machines.all(|machine| machine.report.inventory.abilities.contains(REPLICA_RULES));
+                let rows = ServerRows::VolumeAccess(Box::new(access));
                 ServerAnswer { index: table.urgent_index.max(1), rows }
             }
             ServerQuery::Acl(query) => {

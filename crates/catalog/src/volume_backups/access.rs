@@ -31,6 +31,9 @@ pub struct Access {
     /// By application.
     pub passwords: BTreeMap<String, Secret>,
     pub bucket: Option<Upload>,
+    /// Whether the cluster uses [`super::EXTENDED_PROTOCOL`], and all machines support it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_extended: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,6 +74,7 @@ impl BackupSet {
             || !self.unscanned.is_empty()
             || self.problems.iter().any(|problem| problem.repository.place.node() == Some(node))
             || self.left_behind.contains_key(node)
+            || self.diverged.contains_key(node)
             || self.copies().any(|copy| copy.repository.place.node() == Some(node))
     }
 }

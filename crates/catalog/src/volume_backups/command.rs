@@ -54,8 +54,12 @@ pub enum SetChange {
         sources: BTreeSet<String>,
         now: i64,
     },
-    /// A machine has marked its copy as outdated.
+    /// A machine has marked its copy as outdated, or has deleted a copy that had diverged.
     Retired {
+        node: String,
+    },
+    /// Like `Retired`, for a copy that was written to after the restore.
+    Diverged {
         node: String,
     },
     /// Reports the state of a repository, and the snapshots that it no longer has.
@@ -92,6 +96,17 @@ impl fmt::Display for VolumeCommand {
 }
 
 impl VolumeCommand {
+    /// Whether the command needs [`super::EXTENDED_PROTOCOL`].
+    pub(crate) fn is_extended(&self) -> bool {
+        let Self::Change { change, .. } = self else { return false };
+        match &**change {
+            SetChange::Record { backup, .. } => backup.is_before_update,
+            SetChange::Import { backups, .. } => backups.iter().any(|backup| backup.is_before_update),
+            SetChange::Finish { attempt, .. } => attempt.unchanged_since.is_some(),
+            other => matches!(other, SetChange::Diverged { .. }),
+        }
+    }
+
     /// The ids become paths and arguments of restic on the machines, so they must be plain.
     pub fn check(&self) -> Result<(), String> {
         let Self::Change { change, .. } = self else { return Ok(()) };
@@ -157,6 +172,7 @@ impl VolumeBackups {
                     (set.node, set.since, set.last_attempt) = (node.clone(), *now, None);
                 }
                 set.left_behind.remove(node);
+                set.diverged.remove(node);
             }
             VolumeCommand::Change { set: name, change } => {
                 let Some(set) = self.sets.get_mut(name).filter(|set| set.accepts(change, schedule)) else {
@@ -185,7 +201,10 @@ impl BackupSet {
                 self.unscanned.contains(repository) || (repository.place.node().is_some() && !self.is_deleted)
             }
             SetChange::Request | SetChange::Restored { .. } => !self.is_deleted,
-            SetChange::Retired { .. } | SetChange::Inspected { .. } | SetChange::Delete => true,
+            SetChange::Retired { .. }
+            | SetChange::Diverged { .. }
+            | SetChange::Inspected { .. }
+            | SetChange::Delete => true,
         }
     }
 
@@ -203,7 +222,11 @@ impl BackupSet {
                 self.left_behind.remove(node);
                 (self.epoch, self.since, self.last_attempt, self.requests) = (self.epoch + 1, *now, None, 0);
             }
-            SetChange::Retired { node } => drop(self.left_behind.remove(node)),
+            SetChange::Retired { node } => {
+                self.left_behind.remove(node);
+                self.diverged.remove(node);
+            }
+            SetChange::Diverged { node } => self.diverged.extend(self.left_behind.remove_entry(node)),
             SetChange::Inspected { repository, lost, problem } => {
                 self.remove_copies(repository, |snapshot| lost.contains(snapshot));
                 self.problems.retain(|known| known.repository != *repository);

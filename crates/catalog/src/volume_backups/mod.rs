@@ -23,7 +23,7 @@ pub use self::table::{
 
 pub const PATH: &str = "/v1/operator/volume-backups";
 pub const ACCESS_PATH: &str = "/v1/operator/volume-backups/access";
-/// The global unit that takes and holds the backups. The first deployment with `x-backup` submits it.
+/// The global unit that takes and holds the backups. The first deployment with data submits it.
 pub const UNIT: &str = "app-backups.service";
 /// Each machine's directory for its repositories and its staged copies.
 pub const STATE_DIRECTORY: &str = "/var/lib/corediscover-backups";
@@ -31,6 +31,9 @@ pub const STATE_DIRECTORY: &str = "/var/lib/corediscover-backups";
 pub const PORT: u16 = 8304;
 /// The number of other machines that get a copy of each backup.
 pub const HOLDERS: usize = 2;
+
+/// The protocol version that added unchanged attempts, the backups before updates, and diverged copies.
+pub const EXTENDED_PROTOCOL: u32 = 16;
 
 /// The allowance for slow backups and for differences between the machines' clocks, in seconds.
 const TOLERANCE: i64 = 300;

@@ -1,4 +1,4 @@
-//! The backups that the units of applications ask for with `x-backup`.
+//! The backups that the units of applications ask for.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -18,7 +18,7 @@ const INTERVAL: &str = "BackupInterval";
 const PAUSE: &str = "BackupPause";
 const DUMP: &str = "BackupDump";
 
-/// The settings of `x-backup`, as far as they are in a unit's signed text.
+/// The settings of a replica's backups. They are in its signed text, but are no part of its version.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Policy {
@@ -222,6 +222,15 @@ impl DeclaredSet {
             units: [unit.to_owned()].into(),
             policy: Policy::parse(|key| declared.all(key).map(str::to_owned).collect())?,
         })
+    }
+
+    /// Whether both are captured together if they are on one machine.
+    pub fn shares_instant_with(&self, other: &Self) -> bool {
+        self.name.application() == other.name.application()
+            && self.policy.interval_seconds == other.policy.interval_seconds
+            && self.policy.pause_millis == other.policy.pause_millis
+            && !self.policy.has_dump
+            && !other.policy.has_dump
     }
 
     fn belongs_with(&self, other: &Self) -> bool {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use corediscover_base::count::relative;
+use corediscover_base::shell::quote;
 use serde::{Deserialize, Serialize};
 
 use super::access::Access;
@@ -35,7 +36,7 @@ pub struct Report {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SetReport {
-    /// `None` if no replica has `x-backup` any more.
+    /// `None` if no replica has backups any more.
     pub declared: Option<DeclaredSet>,
     /// `None` until the first attempt.
     pub stored: Option<Arc<BackupSet>>,
@@ -45,6 +46,11 @@ impl SetReport {
     /// The oldest comes first.
     pub fn backups(&self) -> &[Backup] {
         self.stored.as_ref().map_or(&[], |stored| &stored.backups)
+    }
+
+    /// See [`BackupSet::current_until`].
+    pub fn current_until(&self, backup: &Backup) -> i64 {
+        self.stored.as_ref().map_or(backup.time, |stored| stored.current_until(backup))
     }
 }
 
@@ -87,7 +93,11 @@ impl VolumeBackups {
         }
         let check = Check { report: &report, access: &access, schedule };
         let alarms = report.sets.iter().flat_map(|(name, set)| {
-            check.of_backups(set).into_iter().chain(check.of_repositories(name, set))
+            check
+                .of_backups(set)
+                .into_iter()
+                .chain(check.of_repositories(name, set))
+                .chain(of_old_copies(name, set))
         });
         Report { alarms: alarms.collect(), ..report }
     }
@@ -103,17 +113,36 @@ fn on_workstation(name: &SetName, command: &str) -> String {
     format!("corediscover app -p {} {command} {} # on your workstation", name.application(), name.arguments())
 }
 
+fn of_old_copies<'a>(name: &'a SetName, set: &'a SetReport) -> impl Iterator<Item = Alarm> + 'a {
+    set.stored.iter().flat_map(|stored| &stored.diverged).map(move |(node, sources)| {
+        let sources: Vec<&str> = sources.iter().map(String::as_str).collect();
+        Alarm {
+            message: format!("{node} may have writes to {name} that the service lacks"),
+            cause: format!(
+                "the old copy kept running there after the service was restored elsewhere. Its files are in {}. Take from \
+                 them what you need, and then delete them or move them away",
+                sources.join(", ")
+            ),
+            fix: log_command(UNIT, node),
+        }
+    })
+}
+
 impl Check<'_> {
     /// The failures of a set have one message, so that an alert is not repeated when only the cause changes.
     fn of_backups(&self, set: &SetReport) -> Option<Alarm> {
         let DeclaredSet { name, unit, policy, .. } = set.declared.as_ref()?;
         let node = &self.schedule.pins.get(unit)?.node;
         let now = self.report.time;
-        let newest = self.report.newest(set).map(|backup| backup.time);
-        let age = newest.map_or_else(
-            || "no backup can be reached".to_owned(),
-            |time| format!("the newest backup was taken {}", relative((time - now).min(-1))),
-        );
+        let (backup, ago) = (self.report.newest(set), |time: i64| relative((time - now).min(-1)));
+        let newest = backup.map(|backup| set.current_until(backup));
+        let age = match backup.zip(newest) {
+            None => "no backup can be reached".to_owned(),
+            Some((backup, time)) if backup.time == time => {
+                format!("the newest backup was taken {}", ago(time))
+            }
+            Some((_, time)) => format!("the newest backup still had all data {}", ago(time)),
+        };
         let alarm = |cause: &str, fix| {
             Some(Alarm {
                 message: format!("the backups of {name} fail"),
@@ -122,7 +151,16 @@ impl Check<'_> {
             })
         };
         if self.is_lost(unit, node) {
-            let fix = on_workstation(name, if newest.is_some() { "restore" } else { "backups" });
+            let is_dead =
+                self.schedule.machines.get(node).is_none_or(|machine| machine.presence == Presence::Dead);
+            let fix = if is_dead {
+                format!(
+                    "corediscover fleet replace {} # on your workstation, if that machine is gone for good",
+                    quote(node)
+                )
+            } else {
+                on_workstation(name, if newest.is_some() { "restore" } else { "backups" })
+            };
             let cause = format!("bring that machine or its disk back, or restore a backup; {age}");
             let message = format!("the data of {name} on {node} is unavailable");
             return Some(Alarm { message, cause, fix });

@@ -6,6 +6,8 @@ use super::table::{Backup, BackupSet};
 
 const RECENT: usize = 3;
 const MANUAL: usize = 3;
+/// A failed update and its rollback each take one.
+const BEFORE_UPDATES: usize = 4;
 const HOURLY: usize = 6;
 const DAILY: usize = 7;
 /// The last backup of an earlier generation shows the data before a restore, or before a start on empty volumes.
@@ -23,6 +25,7 @@ impl BackupSet {
         let kept: BTreeSet<usize> = [
             newest(RECENT, &|_| true),
             newest(MANUAL, &|backup| backup.is_manual),
+            newest(BEFORE_UPDATES, &|backup| backup.is_before_update),
             // Backups that have reached only some places must not displace the last one in the others.
             newest(1, &|backup| has_copy(backup, &|node| node.is_none())),
             newest(1, &|backup| has_copy(backup, &|node| node.is_some_and(|node| node != self.node))),

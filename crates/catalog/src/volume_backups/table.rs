@@ -62,6 +62,9 @@ pub struct BackupSet {
     pub problems: Vec<RepositoryProblem>,
     /// The machines that still take their data for the current one, each with its volumes and paths.
     pub left_behind: BTreeMap<String, BTreeSet<String>>,
+    /// The machines whose outdated copy was written to after the restore, each with its volumes and paths.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub diverged: BTreeMap<String, BTreeSet<String>>,
     /// The repositories of a predecessor, which may have backups that are newer than its snapshot.
     pub unscanned: BTreeSet<Repository>,
     /// Whether an operator has deleted the backups. The row stays, so that a machine that was away deletes its copies too.
@@ -80,6 +83,9 @@ pub struct Backup {
     /// Identifies the data and its generation. It changes with a move, a restore, and a start on other data.
     pub generation: String,
     pub is_manual: bool,
+    /// Whether it was captured between the stop of one version of the service and the start of the next.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_before_update: bool,
     /// The time for which the containers were frozen.
     pub pause_millis: u32,
     /// By [`super::part_name`].
@@ -151,6 +157,9 @@ pub struct Attempt {
     pub requests: u64,
     /// The reason why there is no new backup, or why it has too few copies.
     pub error: Option<String>,
+    /// The id of the backup that still had all data at `time`, so that no new one was needed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unchanged_since: Option<String>,
 }
 
 /// The reason why a repository has failed its check, or cannot be pruned.
@@ -175,6 +184,12 @@ impl BackupSet {
 
     pub fn copies(&self) -> impl DoubleEndedIterator<Item = &StoredCopy> {
         self.backups.iter().flat_map(|backup| &backup.copies)
+    }
+
+    /// The last time at which the data is known to have been that of the backup.
+    pub fn current_until(&self, backup: &Backup) -> i64 {
+        let confirms = |attempt: &&Attempt| attempt.unchanged_since.as_ref() == Some(&backup.id);
+        self.last_attempt.as_ref().filter(confirms).map_or(backup.time, |attempt| attempt.time)
     }
 
     /// Whether an operator waits for a backup.

@@ -9,6 +9,7 @@ use super::{
 };
 use crate::backups::Backups;
 use crate::schedule::change::{Change, Submission};
+use crate::schedule::cutovers::{Cutover, CutoverKind, Restore};
 use crate::schedule::messages::{Health, Report, UnitState};
 use crate::schedule::pins::Pin;
 use crate::schedule::rows::{self, Phase, Presence, SignedUnit, Unit};
@@ -280,7 +281,13 @@ fn commands_and_table_keep_the_format_of_protocol_15() {
             Change::Unpin { name: DB.to_owned(), to: Some("m1".to_owned()) },
         ]),
     ];
-    let attempt = Attempt { time: 1, seconds: 2, requests: 1, error: Some("no bucket".to_owned()) };
+    let attempt = Attempt {
+        time: 1,
+        seconds: 2,
+        requests: 1,
+        error: Some("no bucket".to_owned()),
+        unchanged_since: None,
+    };
     let mut in_bucket = backup(1, "m2");
     in_bucket.copies[0].repository.place = Place::Bucket { url: "https://s3.test/b".to_owned() };
     let changes = [
@@ -309,4 +316,58 @@ fn commands_and_table_keep_the_format_of_protocol_15() {
             .collect(),
         &[ServerQuery::VolumeBackups(400), ServerQuery::VolumeAccess(AccessQuery::Set(name()))],
     );
+}
+
+#[test]
+fn commands_and_tables_keep_the_format_of_protocol_16() {
+    let unit = Arc::new(SignedUnit {
+        name: DB.to_owned(),
+        text: TEXT.to_owned(),
+        version: 1,
+        ..SignedUnit::default()
+    });
+    let state = UnitState { has_changed_files: true, ..UnitState::default() };
+    let report = Arc::new(Report { units: [(DB.to_owned(), state)].into(), ..Report::default() });
+    let restore = Restore {
+        service: "db".to_owned(),
+        index: 1,
+        backups: [("shop/db".to_owned(), "00000001".to_owned())].into(),
+        from: "m3".to_owned(),
+        to: "m1".to_owned(),
+        running: [DB.to_owned()].into(),
+    };
+    let cutover = |application: &str, kind| Change::SetCutover {
+        application: application.to_owned(),
+        replaces: None,
+        cutover: Some(Cutover { id: "5f".to_owned(), kind }),
+    };
+    let schedule = [
+        ScheduleCommand::Attend { node: "m1".to_owned(), report },
+        ScheduleCommand::Change(vec![
+            Change::Put(Box::new(Submission { unit, desired: Phase::Launched, ..Submission::default() })),
+            Change::Unpin { name: DB.to_owned(), to: Some("m1".to_owned()) },
+            cutover("shop", CutoverKind::Restore(restore)),
+            cutover("blog", CutoverKind::Adoption { node: "m1".to_owned() }),
+        ]),
+    ];
+    let attempt = Attempt { time: 9, unchanged_since: Some("00000001".to_owned()), ..Attempt::default() };
+    let changes = [
+        SetChange::Record {
+            origin: origin("m1", 0),
+            backup: Backup { is_before_update: true, ..backup(1, "m2") },
+        },
+        restored("m1", "m3"),
+        SetChange::Diverged { node: "m3".to_owned() },
+        SetChange::Finish { origin: origin("m1", 1), attempt },
+    ];
+    let volumes = [announce("m1"), begin("m1")].into_iter().chain(changes.map(change));
+    let commands: Vec<_> = schedule
+        .map(TableCommand::Schedule)
+        .into_iter()
+        .chain(volumes.map(TableCommand::VolumeBackups))
+        .collect();
+    let fixture = include_bytes!("../../../../tests/fixtures/protocol-16/restores");
+    let queries = [ServerQuery::VolumeAccess(AccessQuery::Set(name()))];
+    assert_recorded::<VolumeBackups>(fixture, commands.clone(), &queries);
+    assert_recorded::<Schedule>(fixture, commands, &queries);
 }

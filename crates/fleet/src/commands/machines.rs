@@ -329,7 +329,7 @@ fn local_user(given: Option<&str>) -> String {
 
 /// Parses the duration that was given with `flag`.
 pub fn parse_duration(flag: &str, text: &str, usage: &'static str) -> anyhow::Result<Duration> {
-    let why = match duration::parse_positive(text) {
+    let why = match duration::parse_typed(text) {
         Ok(value) if value.is_zero() => "it must be longer than zero".to_owned(),
         Ok(value) => return Ok(value),
         Err(error) => error.to_string(),

@@ -21,6 +21,7 @@ use super::engine::{self, Labels};
 use super::location::Location;
 use super::remote::{call, stream};
 use super::request::Request;
+use super::server;
 use super::staging::{self, PrivateDirectory, Staging};
 use super::tree::{self, STAGING_PREFIX};
 use crate::Machine;
@@ -124,10 +125,14 @@ impl Fetch {
         match &self.destination {
             Destination::Directory(path) => self.fill_directory(path, printer),
             Destination::Staging { id, stores } => {
+                // Replacing the copies of another attempt while it activates them would leave it with empty volumes.
+                let lock = server::lock()?;
                 let locations = stores.iter().map(create).collect::<Result<Vec<_>>>()?;
                 let copies = locations.iter().map(|location| Staging::create(location, id, false));
                 let copies = copies.collect::<Result<Vec<_>>>()?;
+                drop(lock);
                 let result = self.fill_staging(stores, &copies, printer);
+                let _lock = server::lock()?;
                 // If another attempt has replaced this one, the staging directory is no longer ours.
                 for location in
                     locations.iter().filter(|location| result.is_err() && Staging::open(location, id).is_ok())

@@ -50,10 +50,10 @@ fn exit_when_input_ends() {
 
 fn execute(request: Request, mut input: File) -> Result<Option<Value>> {
     let locate = |stores: &[Store]| stores.iter().map(Location::of).collect::<Result<Vec<_>>>();
-    // The long requests take no lock, so that an attempt with a dead connection cannot block the next one.
+    // The long requests do not hold the lock throughout, so that an attempt with a dead connection cannot block the next one.
     let needs_lock =
         !request.is_read_only() && !matches!(request, Request::Receive { .. } | Request::Fetch(_));
-    let _lock = needs_lock.then(lock).transpose().with_context(|| format!("cannot lock {LOCK_FILE}"))?;
+    let _lock = needs_lock.then(lock).transpose()?;
     let mut response = Value::Null;
     match request {
         Request::Inspect { stores, is_source } => {
@@ -121,8 +121,7 @@ fn execute(request: Request, mut input: File) -> Result<Option<Value>> {
     Ok(Some(response))
 }
 
-fn lock() -> io::Result<File> {
-    let file = File::options().create(true).append(true).mode(0o600).open(LOCK_FILE)?;
-    file.lock()?;
-    Ok(file)
+pub(super) fn lock() -> Result<File> {
+    let file = File::options().create(true).append(true).mode(0o600).open(LOCK_FILE);
+    file.and_then(|file| file.lock().map(|()| file)).with_context(|| format!("cannot lock {LOCK_FILE}"))
 }

@@ -90,7 +90,7 @@ impl Staging {
             .and_then(|root| PrivateDirectory::open(&root.join(id)))
             .map(Self)
             .with_context(|| format!("this attempt's copy of {} is gone", location.path.display()))
-            .hint("another `fleet move` has replaced or cancelled this one; if none is running, run the command again")
+            .hint("another move or restore has replaced or cancelled this one; if none is running, run the command again")
     }
 
     pub(super) fn data(&self) -> PathBuf {

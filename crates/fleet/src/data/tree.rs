@@ -14,8 +14,7 @@ use rustix::fs::{Mode, OFlags, SeekFrom};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
-pub(super) const STAGING_PREFIX: &str = ".corediscover-move-";
-pub(super) const ASIDE_PREFIX: &str = ".corediscover-old-";
+pub(super) use corediscover_volumes::model::{ASIDE_PREFIX, STAGING_PREFIX};
 /// Prefixes of the extended attributes that belong to a machine or its file system, and are not copied.
 pub(super) const LOCAL_ATTRIBUTES: [&str; 6] =
     ["security.selinux", "security.ima", "security.evm", "system.nfs4", "trusted.SGI_", "btrfs."];

@@ -9,7 +9,7 @@ pub mod examination;
 pub mod failed_units;
 pub mod formation;
 pub(crate) mod image;
-pub(crate) mod journal;
+pub mod journal;
 pub(crate) mod layers;
 pub(crate) mod membership;
 pub mod networks;

@@ -13,9 +13,10 @@ use corediscover_agent_core::codec::RemoteError;
 use corediscover_agent_core::handle::{NoLeader, ProposeError};
 use corediscover_agent_core::large_message::LargeMessage as _;
 use corediscover_agent_core::telemetry::WriteKind;
+use corediscover_catalog::applications::strays;
 use corediscover_catalog::limits::Addition;
 use corediscover_catalog::state;
-use corediscover_catalog::state::{Command, Holder};
+use corediscover_catalog::state::{Catalog, Command, Holder};
 use openraft::error::{ClientWriteError, RaftError};
 use tokio::time::Instant;
 
@@ -42,6 +43,7 @@ pub(super) struct Write {
     protocol: u32,
     kind: WriteKind,
     additions: Vec<Arc<Addition>>,
+    registers_replica: bool,
 }
 
 impl Write {
@@ -61,7 +63,26 @@ impl Write {
     fn of(command: &Command, bytes: Bytes) -> Self {
         let kind = WriteKind::of(command);
         let additions = Addition::all(command).into_iter().map(Arc::new).collect();
-        Self { bytes, holder: command.holder(), protocol: command.protocol(), kind, additions }
+        let registers_replica = strays::registers_replica(command);
+        Self {
+            bytes,
+            holder: command.holder(),
+            protocol: command.protocol(),
+            kind,
+            additions,
+            registers_replica,
+        }
+    }
+
+    /// Only servers know the pins, so the leader applies [`strays::admit`].
+    fn without_strays(self, catalog: &Catalog) -> Result<Self, ProposeError> {
+        if !self.registers_replica {
+            return Ok(self);
+        }
+        let refusal = |error: &dyn std::fmt::Display| ProposeError::Unavailable(error.to_string());
+        let mut command = Command::decode(&self.bytes).map_err(|error| refusal(&error))?;
+        strays::admit(&mut command, catalog.table()).map_err(|error| refusal(&error))?;
+        Self::new(&command).map_err(|error| refusal(&error))
     }
 }
 
@@ -134,6 +155,7 @@ impl ServerState {
             let reserving = Box::pin(tokio::time::timeout_at(deadline, self.reserve(addition)));
             reservations.push(reserving.await.map_err(|_| NoLeader)??);
         }
+        let write = write.without_strays(&self.replica.load())?;
         self.write_as_leader(write).await
     }
 

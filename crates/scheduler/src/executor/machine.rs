@@ -10,8 +10,8 @@ use corediscover_base::metadata::{Metadata, parse_pairs};
 use corediscover_base::unit_file::lines;
 use corediscover_catalog::network::RESOLVER;
 use corediscover_catalog::schedule::inventory::{
-    APPLICATIONS, ATTACHMENTS, CONTAINER_FORMAT_2, IMAGES, Inventory, LASTING_CONTAINERS, VOLUME_BACKUPS,
-    WITHOUT_RESOLVER,
+    APPLICATIONS, ATTACHMENTS, CONTAINER_FORMAT_2, IMAGES, Inventory, LASTING_CONTAINERS, REPLICA_RULES,
+    VOLUME_BACKUPS, WITHOUT_RESOLVER,
 };
 use corediscover_catalog::schedule::jobs;
 use corediscover_catalog::schedule::messages::{Assignment, Health, Plan, Report};
@@ -107,6 +107,7 @@ impl<'a> Machine<'a> {
                 CONTAINER_FORMAT_2,
                 IMAGES,
                 LASTING_CONTAINERS,
+                REPLICA_RULES,
                 VOLUME_BACKUPS,
                 jobs::ABILITY,
             ]

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use corediscover_base::unit_file::{hash, unit_options};
 use corediscover_catalog::schedule::STOP_TIMEOUT;
-use corediscover_catalog::schedule::application::{Declaration, PROGRAM};
+use corediscover_catalog::schedule::application::{Declaration, PROGRAM, is_same_version};
 use corediscover_catalog::schedule::jobs::{is_scheduled, timer_of};
 use corediscover_catalog::schedule::messages::Assignment;
 use corediscover_catalog::schedule::requirements::Requirements;
@@ -134,7 +134,8 @@ fn install(assignment: &Assignment) -> anyhow::Result<()> {
     write_atomic(&drop_ins(name).join(LAST_DROP_IN), b"[Unit]\nRefuseManualStop=no\n", MODE_PUBLIC)?;
     let path = Path::new(DIRECTORY).join(name);
     // A restart of the executor must not change the result of `installed_at`.
-    if read_if_there(&path)?.as_deref() != Some(text.as_bytes()) {
+    let installed = read_if_there(&path)?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+    if installed.as_ref().is_none_or(|installed| !is_same_version(name, installed, text)) {
         run_files::remove_status(name)?;
         // A run that is still on record has ended with a crash of the machine. A full disk must not keep units from starting.
         if let Err(error) = run_files::update_job_runs(name, |runs| runs.end(None)) {
@@ -159,7 +160,7 @@ fn install(assignment: &Assignment) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The time at which the unit got its current text on this machine.
+/// The time at which the unit got its current version on this machine.
 pub(super) fn installed_at(name: &str) -> anyhow::Result<jiff::Timestamp> {
     let path = Path::new(DIRECTORY).join(name);
     let modified = path.metadata().and_then(|metadata| metadata.modified());

@@ -104,6 +104,11 @@ pub fn current_data(store: &Store) -> anyhow::Result<CurrentData> {
     Ok(CurrentData { path, stamp: disk.find(store)?.and_then(|found| found.stamp) })
 }
 
+/// The path of a store on a local disk, whether or not it is the current data.
+pub fn path_of(store: &Store) -> anyhow::Result<Option<PathBuf>> {
+    MachineDisk::default().directory(store)
+}
+
 /// Executes a request of an operator's command.
 pub fn serve(request: &Request) -> anyhow::Result<Vec<CopyReport>> {
     let mut disk = MachineDisk::default();

@@ -5,8 +5,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use corediscover_catalog::schedule::application::UnitName;
 use corediscover_catalog::schedule::board::Board;
-use corediscover_catalog::schedule::messages::{Health, UnitState};
+use corediscover_catalog::schedule::messages::{Health, Report, UnitState};
 use corediscover_catalog::schedule::requirements::Requirements;
 use corediscover_catalog::schedule::rows::{Drain, Move, Phase, Placement, Presence, Role, Slot};
 use corediscover_catalog::schedule::{Decision, Schedule};
@@ -15,7 +16,7 @@ use super::liveness::Assessment;
 use super::pull_failures::{self, PullFailures};
 use super::respread::{self, Candidate, Handover, Steady};
 use super::unhealthy::copies_to_restart;
-use super::volumes::{is_decided, local_data};
+use super::volumes::{is_decided, local_data, unprotected};
 
 /// The number of moves that are kept for each unit.
 const MOVES_MAX: usize = 5;
@@ -56,7 +57,7 @@ pub fn decide_and_respread(
         }
     }
     // A running unit that has gained `Pinned=true` is pinned before any rule can move it.
-    decision.pins.extend(table.update_pins());
+    decision.pins.extend(table.update_pins(|_, _, _| false));
     for (name, placement) in Planner::new(&table, time).run(&assessment.fenced) {
         let has_history = table.units.contains_key(name) && !placement.moves.is_empty();
         let placement = (has_history || !placement.slots.is_empty()).then_some(placement);
@@ -68,7 +69,12 @@ pub fn decide_and_respread(
     table.placements.extend(
         decision.placements.iter().map(|(name, row)| (name.clone(), row.clone().unwrap_or_default())),
     );
-    decision.pins.extend(table.update_pins());
+    // Parsing all units is too slow for every report. A machine is silent for a while before it is declared dead.
+    let is_eventful = stored.unplanned || !decision.placements.is_empty() || !decision.machines.is_empty();
+    decision.pins.extend(table.update_pins(|table, name, report| {
+        has_only_changed_copy(table, name, report)
+            || (is_eventful && !unprotected(name, &table.units[name].signed.text).is_empty())
+    }));
     let is_empty = decision.machines.is_empty() && decision.placements.is_empty() && decision.pins.is_empty();
     if stored.unplanned || !is_empty {
         return Some(decision);
@@ -79,6 +85,16 @@ pub fn decide_and_respread(
     let (name, placement) = Planner::new(stored, time).respread(steady)?;
     decision.placements.insert(name.to_owned(), Some(placement));
     Some(decision)
+}
+
+/// Whether the only replica of a service has changed a sent file. The changes of several replicas cannot be the service's data.
+fn has_only_changed_copy(table: &Schedule, name: &str, report: &Report) -> bool {
+    let has_changes = report.units.get(name).is_some_and(|state| state.has_changed_files);
+    let Some(own) = UnitName::parse(name).filter(|_| has_changes) else { return false };
+    let units = table.units.iter().filter(|(other, unit)| *other != name && unit.desired > Phase::Inactive);
+    let mut others =
+        units.filter_map(|(other, _)| UnitName::parse(other)).filter(|other| other.replica().is_some());
+    others.all(|other| (other.application, other.service) != (own.application, own.service))
 }
 
 /// The unit or one of its followers, if it has a pin, or a local volume without `Pinned=false`.

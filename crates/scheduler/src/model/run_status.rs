@@ -29,6 +29,9 @@ pub struct RunStatus {
     pub unhealthy_runs: u32,
     /// Whether the container has ended by itself with status 0, and is not started again.
     pub is_finished: bool,
+    /// Whether the container has changed a file that was sent with it, and that a move would therefore lose.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_changed_files: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +39,8 @@ pub enum Obstacle {
     /// The guard's reason.
     Data(String),
     DockerDown,
+    /// `docker stop` has stopped a container with data, which waits for `docker start`.
+    Stopped,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -114,6 +119,7 @@ impl RunStatus {
             (self.crashes, self.unhealthy_runs) = (0, 0);
         }
         self.is_finished = false;
+        self.obstacle.take_if(|obstacle| *obstacle == Obstacle::Stopped);
     }
 
     pub fn begin_run(&mut self, run: Run) {

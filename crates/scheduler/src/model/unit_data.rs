@@ -87,6 +87,11 @@ impl Store {
             || ["/etc/corediscover", "/var/lib/corediscover"].iter().any(|own| path.starts_with(own))
     }
 
+    /// Whether the path belongs to the machine, and is not one in which a unit would keep data.
+    pub(super) fn is_only_system(&self) -> bool {
+        self.is_system() && !is_in(MIXED_DIRECTORIES, self.source())
+    }
+
     pub fn contains(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Path(outer), Self::Path(inner)) => Path::new(inner).starts_with(outer),

@@ -9,9 +9,12 @@ use super::unit_data::{Store, UnitData};
 /// The volumes and directories that the unit would leave behind in a move. There are none if the unit cannot move,
 /// or if its author has decided the matter with `Pinned=true` or `Pinned=false`.
 pub fn unprotected(name: &str, text: &str) -> Vec<String> {
+    if is_decided(text) {
+        return Vec::new();
+    }
     let rules = Requirements::read(name, text).unwrap_or_default();
     let names_host = rules.metadata.get(HOSTNAME_KEY).is_some_and(|hosts| hosts.len() == 1);
-    if is_decided(text) || names_host || rules.global || rules.machine_id.is_some() {
+    if names_host || rules.global || rules.machine_id.is_some() {
         return Vec::new();
     }
     local_data(name, text)
@@ -44,6 +47,7 @@ pub(super) fn local_data(name: &str, text: &str) -> Vec<String> {
             Store::Volume { name, .. } | Store::Path(name) => name,
         }));
     }
+    found.retain(|source| Store::path(source).is_none_or(|store| !store.is_only_system()));
     found.sort();
     found.dedup();
     found
@@ -75,6 +79,7 @@ mod tests {
             ("docker run -v /srv:/a:z,ro -v /var/run/docker.sock:/s -v /a db -v host:80", ""),
             ("docker run --mount src=a,dst=/a,readonly --mount src=b,dst=/b,volume-opt=type=nfs db", ""),
             ("docker run -v /srv/db.sock:/s -v /run/corediscover-files/%n/a:/a db", ""),
+            ("docker run -v /etc/ssl/certs:/a -v /var/log:/b -v /usr/bin/docker:/c -v /home:/d db", "/home"),
             ("rsync -v host:/a /b", ""),
             ("docker run -v a:/a db\n[X-Fleet]\nPinned=true", ""),
             ("docker run -v a:/a db\n[X-Fleet]\nPinned=false", ""),

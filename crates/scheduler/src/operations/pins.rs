@@ -91,7 +91,7 @@ fn check_unplaced(
     Ok(())
 }
 
-/// Warns about data that these units could leave behind, and makes sure that the cluster honours `Pinned=true`.
+/// Announces the pins that these units get for their data, and makes sure that the cluster honours pins.
 pub fn before_submission(
     cluster: &Cluster<'_>,
     overview: &Overview,
@@ -108,11 +108,14 @@ pub fn before_submission(
             ));
         } else if !volumes.is_empty() {
             output.note(&format!(
-                "warning: {name} keeps data on its machine ({volumes}), and starts without that data when it moves. {RULE_ADVICE}"
+                "note: {name} keeps data on its machine ({volumes}), so it is pinned there, and waits if that machine dies. \
+                 If the data is shared or not needed, add Pinned=false to [X-Fleet]"
             ));
         }
     }
-    if overview.pinnable.is_empty() && units.iter().any(|unit| has_rule(unit)) {
+    if overview.pinnable.is_empty()
+        && units.iter().any(|unit| has_rule(unit) || !unprotected(&unit.name, &unit.text).is_empty())
+    {
         cluster.change(vec![Change::EnablePins]).map_err(|error| {
             fault(
                 format!("nothing was changed: cannot turn on Pinned=true: {}", causes(&error)),

@@ -19,19 +19,18 @@ use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, SeekFrom, Stat};
 use rustix::io::Errno;
 
 use super::content::{self, Pass};
-use super::metadata;
+use super::{metadata, staging};
+use crate::model::{ASIDE_PREFIX, FILES_MAX, STAGING_PREFIX};
 use crate::paths;
 
-/// The index takes about 200 bytes for each file, and each one is examined during the freeze.
-const FILES_MAX: u64 = 1_000_000;
 const DEPTH_MAX: usize = 200;
 /// A second write in the same tick of the clock leaves the same timestamps, and a write sets them before it copies its data.
 const RECENT_SECONDS: i64 = 2;
 /// The magic numbers of the file systems that update a file's timestamps at the first write through mmap after a flush:
 /// ext4, XFS, btrfs, F2FS and overlayfs. On any other, all files are copied during the freeze.
 const RELIABLE_FILE_SYSTEMS: [u32; 5] = [0xEF53, 0x5846_5342, 0x9123_683E, 0xF2F5_2010, 0x794C_7630];
-/// `app move` and `app restore` keep such directories inside data that is a mount point.
-const OWN_PREFIX: &[u8] = b".corediscover-";
+/// Our own directories inside data that is a mount point.
+const OWN_PREFIXES: [&str; 3] = [STAGING_PREFIX, ASIDE_PREFIX, staging::ON_OTHER_DISK];
 
 /// Changes whenever the content or the metadata of a file changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,6 +61,21 @@ struct Entry {
     children: Entries,
 }
 
+impl Entry {
+    /// A directory gets a new version when a name is added to it, so it need not be listed.
+    fn is_current(&self, parent: BorrowedFd<'_>, name: &OsStr) -> bool {
+        let stat = rustix::fs::statat(parent, name, AtFlags::SYMLINK_NOFOLLOW);
+        if !stat.is_ok_and(|stat| self.version == Some(Version::of(&stat))) {
+            return false;
+        }
+        let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        self.children.is_empty()
+            || rustix::fs::openat(parent, name, flags, Mode::empty()).is_ok_and(|directory| {
+                self.children.iter().all(|(name, child)| child.is_current(directory.as_fd(), name))
+            })
+    }
+}
+
 type Entries = BTreeMap<OsString, Entry>;
 
 pub(super) struct Mirror {
@@ -83,6 +97,13 @@ impl Mirror {
 
     pub(super) fn has_roots(&self, roots: &BTreeMap<String, PathBuf>) -> bool {
         self.roots == *roots
+    }
+
+    /// Whether the sources are certainly as the last pass has found them. It reads no file, and works without the copy.
+    pub(super) fn is_current(&self) -> bool {
+        self.roots.iter().all(|(name, root)| {
+            self.entries.get(OsStr::new(name)).is_some_and(|entry| entry.is_current(CWD, root.as_os_str()))
+        })
     }
 
     /// After any error but an overrun, the mirror must not be used again.
@@ -183,7 +204,9 @@ impl Walk<'_> {
             result => result.with_context(|| format!("cannot create the copy of {}", shown()))?,
         }
         let mut names = list(handle).with_context(|| format!("cannot list {}", shown()))?;
-        names.retain(|name| source.depth > 0 || !name.as_bytes().starts_with(OWN_PREFIX));
+        let is_own =
+            |name: &OsStr| OWN_PREFIXES.iter().any(|prefix| name.as_bytes().starts_with(prefix.as_bytes()));
+        names.retain(|name| source.depth > 0 || !is_own(name));
         for (name, _) in children.extract_if(.., |name, _| !names.contains(name)) {
             paths::remove(&target.join(name))?;
         }

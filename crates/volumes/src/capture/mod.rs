@@ -1,4 +1,4 @@
-//! Copies the data of a set into a staging directory, as it was at one instant.
+//! Copies the data of some sets into their staging directories, as it was at one instant.
 //!
 //! The result is what a power failure at that instant would have left, with all acknowledged writes. If that cannot be
 //! guaranteed, the capture fails.
@@ -6,6 +6,7 @@
 mod content;
 mod dump;
 mod freezer;
+mod instant;
 mod leftovers;
 mod metadata;
 mod mirror;
@@ -16,24 +17,18 @@ mod writers;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use corediscover_base::duration;
-use corediscover_catalog::volume_backups::{DeclaredSet, Part, SetName, part_name};
-use corediscover_host::clock;
+use corediscover_catalog::volume_backups::{DeclaredSet, Part, part_name};
 use corediscover_scheduler::guard::{self, CurrentData};
 use corediscover_scheduler::model::unit_data::Store;
 use ring::digest::{SHA256, digest};
 
-use self::content::{Overrun, Pass};
-use self::freezer::Freeze;
+use self::content::Overrun;
+use self::instant::Disturbed;
 use self::mirror::Mirror;
-use self::writers::Writers;
 use crate::paths;
-
-/// The number of passes before the freeze. Each one leaves less for the next.
-const LIVE_PASSES_MAX: usize = 3;
 
 /// A complete copy, which stays valid until the next capture of its set.
 pub(crate) struct Captured {
@@ -73,109 +68,96 @@ impl Sources {
 
 /// Keeps the staging directory of a set between its backups, so that only the changed files are read.
 pub(crate) struct Capturer {
-    set: SetName,
+    pub set: DeclaredSet,
     mirror: Option<Mirror>,
+    /// The data of the last capture, if that has succeeded.
+    captured: Option<Sources>,
+}
+
+/// Captures sets at one instant, and returns the result of each. A set with a dump must be alone.
+pub(crate) fn capture(capturers: &mut [&mut Capturer]) -> Vec<anyhow::Result<Captured>> {
+    let attempt = |capturers: &mut [&mut Capturer]| match capturers {
+        [only] if only.set.policy.has_dump => vec![only.dump()],
+        _ => instant::copy(capturers),
+    };
+    let mut results = attempt(capturers);
+    // A scheduled job that starts at the same time as every backup must not make all of them fail.
+    if results.iter().any(|result| result.as_ref().is_err_and(anyhow::Error::is::<Disturbed>)) {
+        results = attempt(capturers);
+    }
+    capturers.iter_mut().zip(results).map(|(capturer, result)| capturer.conclude(result)).collect()
+}
+
+/// A capture, and the data that was current when it began.
+struct Unconfirmed {
+    captured: Captured,
+    sources: Sources,
 }
 
 impl Capturer {
-    pub(crate) fn new(set: SetName) -> Self {
-        Self { set, mirror: None }
+    pub(crate) fn new(set: DeclaredSet) -> Self {
+        Self { set, mirror: None, captured: None }
     }
 
-    pub(crate) fn capture(&mut self, set: &DeclaredSet) -> anyhow::Result<Captured> {
-        let sources = Sources::of(set)?;
-        let result = if set.policy.has_dump {
-            self.mirror = None;
-            staging::create(&self.set, &sources.paths())
-                .and_then(|directory| dump::capture(set, &sources, directory))
-        } else {
-            // A scheduled job that starts at the same time as every backup must not make all of them fail.
-            let limit = Duration::from_millis(set.policy.pause_millis.into());
-            self.copy(&sources, limit).or_else(|error| {
-                if error.is::<Disturbed>() { self.copy(&sources, limit) } else { Err(error) }
-            })
+    /// Whether the data is certainly still that of the last capture.
+    pub(crate) fn is_unchanged(&self) -> bool {
+        self.mirror.as_ref().is_some_and(Mirror::is_current)
+            && Sources::of(&self.set).is_ok_and(|sources| Some(sources) == self.captured)
+    }
+
+    fn dump(&mut self) -> anyhow::Result<Unconfirmed> {
+        self.mirror = None;
+        let sources = Sources::of(&self.set)?;
+        let directory = staging::create(&self.set.name, &sources.paths())?;
+        Ok(Unconfirmed { captured: dump::capture(&self.set, &sources, directory)?, sources })
+    }
+
+    /// The mirror of the last capture is used again if it still fits.
+    fn open_mirror(&mut self, sources: &Sources) -> anyhow::Result<&mut Mirror> {
+        let roots: BTreeMap<String, PathBuf> =
+            sources.0.iter().map(|(part, data)| (part.clone(), data.path.clone())).collect();
+        let mirror = match self.mirror.take().filter(|old| old.has_roots(&roots) && old.directory().exists())
+        {
+            Some(mirror) => mirror,
+            None => Mirror::new(staging::create(&self.set.name, &sources.paths())?, roots),
         };
+        let mirror = self.mirror.insert(mirror);
+        paths::check_room(mirror.directory(), 0).map(|()| mirror)
+    }
+
+    fn conclude(&mut self, result: anyhow::Result<Unconfirmed>) -> anyhow::Result<Captured> {
+        self.captured = None;
         // The disk may be full, so the live data gets the space back.
         if result.as_ref().is_err_and(|error| !error.is::<Overrun>() && !error.is::<Disturbed>()) {
-            self.discard();
+            self.mirror = None;
         }
-        let captured = result?;
-        ensure!(Sources::of(set)? == sources, "the data was replaced during the capture");
+        let Unconfirmed { captured, sources } = result?;
+        ensure!(Sources::of(&self.set)? == sources, "the data was replaced during the capture");
+        self.captured = Some(sources);
         Ok(captured)
     }
 
     /// Gives the space of the staged copy to the live data if their disk fills. A reflink needs more with each write to the original.
     pub(crate) fn make_room(&mut self) {
-        if self.mirror.as_ref().is_some_and(|mirror| paths::check_room(mirror.directory(), 0).is_err()) {
-            self.discard();
+        let directory = self.mirror.as_ref().map(Mirror::directory).filter(|directory| directory.exists());
+        if directory.is_some_and(|directory| paths::check_room(directory, 0).is_err()) {
+            self.remove_copy();
         }
     }
 
     /// Frees the space of a copy that the next capture cannot use.
     pub(crate) fn release(&mut self) {
         if self.mirror.is_none() {
-            self.discard();
+            self.remove_copy();
         }
     }
 
-    pub(crate) fn discard(&mut self) {
-        self.mirror = None;
-        if let Err(error) = staging::remove(&self.set) {
-            tracing::warn!("cannot remove the staged copy of {}: {error:#}", self.set);
+    /// [`Self::is_unchanged`] keeps working, and the next capture copies everything.
+    pub(crate) fn remove_copy(&mut self) {
+        if let Err(error) = staging::remove(&self.set.name) {
+            // The index would describe files that are gone.
+            self.mirror = None;
+            tracing::warn!("cannot remove the staged copy of {}: {error:#}", self.set.name);
         }
     }
-
-    fn copy(&mut self, sources: &Sources, limit: Duration) -> anyhow::Result<Captured> {
-        let roots: BTreeMap<String, PathBuf> =
-            sources.0.iter().map(|(part, data)| (part.clone(), data.path.clone())).collect();
-        let mirror =
-            match self.mirror.take().filter(|mirror| mirror.has_roots(&roots) && mirror.directory().exists())
-            {
-                Some(mirror) => mirror,
-                None => Mirror::new(staging::create(&self.set, &sources.paths())?, roots),
-            };
-        let mirror = self.mirror.insert(mirror);
-        paths::check_room(mirror.directory(), 0)?;
-        for _ in 0..LIVE_PASSES_MAX {
-            let begin = Instant::now();
-            mirror.update(Pass::Live)?;
-            if begin.elapsed() < limit / 2 {
-                break;
-            }
-        }
-        let writers = Writers::find(&sources.paths())?;
-        let explain = |error: anyhow::Error| {
-            let has_ended = writers.cgroups.iter().any(|cgroup| !cgroup.directory.exists());
-            if has_ended { Disturbed.into() } else { explain(error, limit) }
-        };
-        let freeze = Freeze::begin(writers.cgroups.clone(), limit).map_err(explain)?;
-        let time = clock::now();
-        let parts = mirror.update(Pass::Frozen { deadline: freeze.deadline() });
-        let pause = freeze.end();
-        let (parts, pause) = parts.and_then(|parts| Ok((parts, pause?))).map_err(explain)?;
-        let is_disturbed = Writers::find(&sources.paths())?.has_started_since(&writers)?;
-        ensure!(!is_disturbed, Disturbed);
-        Ok(Captured {
-            directory: mirror.directory().to_owned(),
-            time,
-            pause,
-            generation: sources.generation(),
-            parts,
-        })
-    }
-}
-
-#[derive(Debug, thiserror::Error)]
-#[error("a container that may write to the data has started or ended during the capture")]
-struct Disturbed;
-
-fn explain(error: anyhow::Error, limit: Duration) -> anyhow::Error {
-    if !error.is::<Overrun>() {
-        return error;
-    }
-    anyhow::Error::new(Overrun).context(format!(
-        "the changed files could not be copied within the pause of {} (raise `pause` in x-backup, keep the data on XFS or \
-         btrfs, or use `dump`)",
-        duration::format(limit)
-    ))
 }

@@ -15,7 +15,7 @@ use corediscover_host::files::create_private_folder;
 use crate::paths;
 
 /// The directory at the top of another disk.
-const ON_OTHER_DISK: &str = ".corediscover-staging";
+pub(super) const ON_OTHER_DISK: &str = ".corediscover-staging";
 const LOCAL_FILE_SYSTEMS: [&str; 6] = ["btrfs", "ext3", "ext4", "f2fs", "xfs", "zfs"];
 
 fn entry(set: &SetName) -> anyhow::Result<PathBuf> {

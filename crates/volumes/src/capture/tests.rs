@@ -27,7 +27,10 @@ struct Trees {
 
 impl Trees {
     fn new() -> Self {
-        let directory = tempfile::tempdir().unwrap();
+        Self::within(tempfile::tempdir().unwrap())
+    }
+
+    fn within(directory: TempDir) -> Self {
         let (source, staging) = (directory.path().join("source"), directory.path().join("staging"));
         fs::create_dir(&source).and_then(|()| fs::create_dir(&staging)).unwrap();
         Self { mirror: Mirror::new(staging, [("data".to_owned(), source.clone())].into()), source, directory }
@@ -193,4 +196,44 @@ fn missing_data_is_an_error_and_not_an_empty_copy() {
     let mut trees = Trees::new();
     fs::remove_dir(&trees.source).unwrap();
     assert!(trees.mirror.update(Pass::Live).unwrap_err().to_string().ends_with("source does not exist"));
+}
+
+#[test]
+fn top_level_file_is_copied_unless_it_belongs_to_a_move_or_a_restore() {
+    let mut trees = Trees::new();
+    for name in [".corediscover-x", ".corediscover-old-1"] {
+        File::create(trees.source.join(name)).unwrap();
+    }
+    trees.freeze();
+    let names: Vec<_> = fs::read_dir(trees.copy()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+    assert_eq!(names, [".corediscover-x"]);
+}
+
+#[test]
+fn data_counts_as_unchanged_only_until_any_file_changes() {
+    let changes: [fn(&Path); 4] = [
+        |top| File::options().write(true).open(top.join("a/b")).unwrap().write_all_at(b"2", 0).unwrap(),
+        |top| drop(File::create(top.join("a/c")).unwrap()),
+        |top| fs::remove_file(top.join("a/b")).unwrap(),
+        |top| fs::set_permissions(top.join("a/b"), Permissions::from_mode(0o400)).unwrap(),
+    ];
+    let mut all = changes.map(|change| {
+        // The directory of temporary files may be in memory, where no file counts as unchanged.
+        let mut trees = Trees::within(tempfile::tempdir_in("/var/tmp").unwrap());
+        fs::create_dir(trees.source.join("a"))
+            .and_then(|()| File::create(trees.source.join("a/b"))?.write_all_at(b"1", 0))
+            .unwrap();
+        trees.freeze();
+        assert!(!trees.mirror.is_current(), "a file that was read during the freeze may be mapped");
+        (trees, change)
+    });
+    std::thread::sleep(Duration::from_millis(3100));
+    for (trees, change) in &mut all {
+        trees.mirror.update(Pass::Live).unwrap();
+        trees.freeze();
+        paths::remove(trees.mirror.directory()).unwrap();
+        assert!(trees.mirror.is_current());
+        change(&trees.source);
+        assert!(!trees.mirror.is_current());
+    }
 }

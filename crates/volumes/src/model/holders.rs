@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use corediscover_catalog::volume_backups::{Access, SetName};
+use corediscover_catalog::volume_backups::{Access, Backup, HOLDERS, SetName};
 use ring::digest::{SHA256, digest};
 
 /// The other machines that send heartbeats, in the order in which they are tried.
@@ -26,6 +26,16 @@ pub(crate) fn candidates<'a>(access: &'a Access, name: &SetName, own_node: &str)
     nodes
 }
 
+/// Whether a new backup would get no more copies than this one has.
+pub(crate) fn has_all_copies(access: &Access, backup: &Backup, own_node: &str) -> bool {
+    let places = backup.copies.iter().map(|copy| &copy.repository.place);
+    let places: Vec<_> = places.filter(|place| access.is_available(place)).collect();
+    let holders = places.iter().filter(|place| place.node().is_some_and(|node| node != own_node)).count();
+    !places.is_empty()
+        && holders >= access.peers.keys().filter(|node| *node != own_node).count().min(HOLDERS)
+        && access.bucket_place().is_none_or(|bucket| places.contains(&&bucket))
+}
+
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     is_unable: bool,
@@ -40,7 +50,7 @@ mod tests {
 
     use corediscover_catalog::volume_backups::{Backup, BackupSet, Machine, Peer, Repository, StoredCopy};
 
-    use super::{Access, SetName, candidates};
+    use super::{Access, SetName, candidates, has_all_copies};
 
     fn cluster() -> Access {
         let peer = Peer { address: [10, 0, 0, 1].into(), machine: Some(Arc::default()) };
@@ -70,6 +80,21 @@ mod tests {
             access.peers.get_mut(&last).unwrap().machine = Some(Arc::new(changed));
             assert_eq!(candidates(&access, &name(1), "m1")[4], last);
         }
+    }
+
+    #[test]
+    fn unchanged_data_needs_a_new_backup_once_a_holder_is_lost() {
+        let mut access = cluster();
+        let copy = |node| StoredCopy {
+            repository: Repository { place: access.place_of(node).unwrap(), lineage: String::new() },
+            snapshot: String::new(),
+        };
+        let backup = Backup { copies: ["m2", "m3"].map(copy).into(), ..Backup::default() };
+        assert!(has_all_copies(&access, &backup, "m1"));
+        access.peers.remove("m3");
+        assert!(!has_all_copies(&access, &backup, "m1"));
+        access.peers.retain(|node, _| node.as_str() < "m3");
+        assert!(has_all_copies(&access, &backup, "m1"), "no other machine is left");
     }
 
     #[test]

@@ -24,6 +24,7 @@ pub(crate) fn tags(backup: &Backup) -> Vec<String> {
         format!("pause={}", backup.pause_millis),
     ];
     tags.extend(backup.is_manual.then(|| "manual".to_owned()));
+    tags.extend(backup.is_before_update.then(|| "before-update".to_owned()));
     tags.extend(
         backup.parts.iter().map(|(name, Part { bytes, files })| format!("part={name}:{bytes}:{files}")),
     );
@@ -50,6 +51,7 @@ impl Listed {
                 ("generation", generation) => generation.clone_into(&mut backup.generation),
                 ("pause", millis) => backup.pause_millis = millis.parse().ok()?,
                 ("manual", _) => backup.is_manual = true,
+                ("before-update", _) => backup.is_before_update = true,
                 ("part", part) => {
                     let [name, bytes, files] = part.split(':').collect::<Vec<_>>()[..] else { return None };
                     let part = Part { bytes: bytes.parse().ok()?, files: files.parse().ok()? };

@@ -7,7 +7,7 @@ const RESERVE_MAX: u64 = 5 << 30;
 
 /// The sizes of a file system, in bytes.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Space {
+pub struct Space {
     pub total: u64,
     pub free: u64,
 }
@@ -15,6 +15,11 @@ pub(crate) struct Space {
 impl Space {
     fn reserve(self) -> u64 {
         (self.total / 10).clamp(RESERVE_MIN, RESERVE_MAX)
+    }
+
+    /// The number of bytes that backups may still use.
+    pub fn room(self) -> u64 {
+        self.free.saturating_sub(self.reserve())
     }
 
     /// A prune may use half of the reserve for a moment, or a full holder could never free any space.

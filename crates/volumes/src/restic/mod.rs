@@ -16,21 +16,13 @@ pub(crate) use self::address::{Address, Purpose, upload_password};
 pub(crate) use self::process::Failure;
 use self::process::Progress;
 use crate::model::snapshots::{self, Listed};
+use crate::model::version::Version;
 use crate::model::{INSTALL_RESTIC, PROGRAM_DIRECTORIES};
 use crate::paths;
 
-/// The first version with compression.
-const VERSION_MIN: Version = Version { major: 0, minor: 14 };
-const SPARSE_FILES: Version = Version { major: 0, minor: 15 };
 /// The time for which a backup waits for a prune.
 const LOCK_TIMEOUT: Duration = Duration::from_mins(5);
 const LOCK_RETRY_DELAY: Duration = Duration::from_secs(2);
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Version {
-    major: u32,
-    minor: u32,
-}
 
 #[derive(Clone)]
 pub(crate) struct Program {
@@ -40,7 +32,7 @@ pub(crate) struct Program {
 
 impl Program {
     pub(crate) fn restores_holes(&self) -> bool {
-        self.version >= SPARSE_FILES
+        self.version.restores_holes()
     }
 
     pub(crate) fn find() -> anyhow::Result<Self> {
@@ -52,13 +44,9 @@ impl Program {
             .arg("version")
             .output()
             .with_context(|| format!("cannot run {}", path.display()))?;
-        let parse = |text: &str| {
-            let mut numbers = text.strip_prefix("restic ")?.split('.');
-            Some(Version { major: numbers.next()?.parse().ok()?, minor: numbers.next()?.parse().ok()? })
-        };
-        match parse(&String::from_utf8_lossy(&output.stdout)) {
-            Some(version) if version >= VERSION_MIN => Ok(Self { path, version }),
-            _ => bail!(
+        match Version::supported(&String::from_utf8_lossy(&output.stdout)) {
+            Some(version) => Ok(Self { path, version }),
+            None => bail!(
                 "{} is too old; copy the static binary of restic 0.14 or later to /opt/bin/restic",
                 path.display()
             ),

@@ -59,6 +59,7 @@ impl Failure {
             "repository contains errors",
             "LoadIndex returned errors",
             "ciphertext verification failed",
+            "ciphertext too short",
             "invalid data returned",
             "wrong password or no key found",
             "config file has zero size",
@@ -179,4 +180,18 @@ fn stop(child: &mut Child) {
     }
     drop(child.kill());
     drop(child.wait());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Failure;
+
+    #[test]
+    fn truncated_config_is_damage_but_a_refused_request_is_not() {
+        let is_damage = |line: &str| Failure::is_damage(&Failure { lines: vec![line.to_owned()] }.into());
+        assert!(is_damage(
+            "Fatal: config cannot be loaded: trying to decrypt invalid data: ciphertext too short"
+        ));
+        assert!(!is_damage("Fatal: unable to open config file: Stat: Access Denied."));
+    }
 }

@@ -1,8 +1,9 @@
-//! The process of `app-backups.service`. It has one thread for each set whose data is on this machine.
+//! The process of `app-backups.service`.
 
-mod worker;
+mod old_copies;
+mod workers;
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -10,23 +11,16 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
-use corediscover_catalog::volume_backups::{
-    Access, Machine, STATE_DIRECTORY, SetChange, SetName, VolumeCommand,
-};
+use corediscover_catalog::volume_backups::{Access, Machine, STATE_DIRECTORY, SetName, VolumeCommand};
 use corediscover_client::Client;
 use corediscover_host::{runtime, web};
-use corediscover_scheduler::guard;
-use corediscover_scheduler::model::guard::Request as GuardRequest;
-use corediscover_scheduler::model::unit_data::Store;
-use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 
-use self::worker::LocalSet;
+use self::workers::{LocalSet, Workers};
 use crate::agent::Agent;
 use crate::capture::staging;
-use crate::paths;
 use crate::restic::Program;
-use crate::{holder, identity, upkeep};
+use crate::{holder, identity, paths, update, upkeep};
 
 const TICK: Duration = Duration::from_secs(1);
 /// Changes that are not urgent, such as a machine's return, are noticed after this time.
@@ -43,8 +37,6 @@ struct Service {
     certificate: String,
     /// This machine's part of the table, as it was last read.
     access: watch::Sender<Arc<Access>>,
-    /// The sets of the installed units.
-    local: Mutex<BTreeMap<SetName, LocalSet>>,
     attempts: Semaphore,
 }
 
@@ -63,11 +55,11 @@ fn start(agent: Agent) -> anyhow::Result<(Arc<Service>, Vec<JoinHandle<()>>)> {
     paths::remove(&Path::new(STATE_DIRECTORY).join(paths::UNFINISHED))?;
     // The index of a staged copy is only in memory, so the copies of the last run are of no use.
     staging::remove_staged_copies()?;
+    update::accept_requests()?;
     let listener = agent.runtime.block_on(holder::listen(address))?;
     let service = Arc::new(Service {
         certificate: identity::create(address)?,
         access: watch::Sender::default(),
-        local: Mutex::default(),
         attempts: Semaphore::new(ATTEMPTS_AT_ONCE),
         agent,
         node,
@@ -79,7 +71,7 @@ fn start(agent: Agent) -> anyhow::Result<(Arc<Service>, Vec<JoinHandle<()>>)> {
         match agent.runtime.block_on(holder::serve(listener, own, agent.clone(), access.subscribe())) {}
     };
     let threads = vec![
-        service.spawn("holder", serve)?,
+        service.spawn::<()>("holder", serve)?,
         service.spawn("table", Service::follow)?,
         service.spawn("upkeep", Service::keep_up)?,
     ];
@@ -119,11 +111,11 @@ impl ErrorLog {
 }
 
 impl Service {
-    fn spawn(
+    fn spawn<T: Send + 'static>(
         self: &Arc<Self>,
         name: &str,
-        work: impl FnOnce(&Self) + Send + 'static,
-    ) -> anyhow::Result<JoinHandle<()>> {
+        work: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> anyhow::Result<JoinHandle<T>> {
         let service = self.clone();
         thread::Builder::new()
             .name(name.to_owned())
@@ -135,32 +127,31 @@ impl Service {
         self.access.borrow().clone()
     }
 
-    /// Starts a worker for each set that the executor installs.
+    /// Backs up the sets that the executor installs.
     fn supervise(self: &Arc<Self>, threads: &[JoinHandle<()>]) -> anyhow::Result<()> {
-        let (mut workers, mut log) = (BTreeMap::<SetName, JoinHandle<()>>::new(), ErrorLog::default());
+        let (mut workers, mut log) = (Workers::default(), ErrorLog::default());
+        let (mut next_reading, mut known) = (Instant::now(), BTreeSet::new());
         loop {
             if threads.iter().any(JoinHandle::is_finished) {
                 bail!("a thread of the backup service has failed");
             }
-            let has_moved =
-                self.access().peers.get(&self.node).is_some_and(|peer| peer.address != self.address);
-            if (has_moved || is_upgraded()) && self.attempts.available_permits() == ATTEMPTS_AT_ONCE {
-                tracing::info!("restarting, because the binary or the machine's address has changed");
-                return Ok(());
-            }
-            if let Some(sets) = log.check("cannot read the installed units", LocalSet::all()) {
-                workers.retain(|_, worker| !worker.is_finished());
-                let new: Vec<SetName> =
-                    sets.keys().filter(|name| !workers.contains_key(name)).cloned().collect();
-                *self.local.lock() = sets;
-                for name in new {
-                    workers.insert(
-                        name.clone(),
-                        self.spawn("backup", move |service| worker::run(service, &name))?,
-                    );
+            let waiting = update::waiting_units();
+            // The executor has only just installed the version that waits.
+            if Instant::now() >= next_reading || !waiting.is_subset(&known) {
+                let has_moved =
+                    self.access().peers.get(&self.node).is_some_and(|peer| peer.address != self.address);
+                if (has_moved || is_upgraded()) && !workers.is_busy() {
+                    tracing::info!("restarting, because the binary or the machine's address has changed");
+                    return Ok(());
                 }
+                if let Some(sets) = log.check("cannot read the installed units", LocalSet::all()) {
+                    workers.set_local(sets);
+                }
+                next_reading = Instant::now() + TICK;
             }
-            thread::sleep(TICK);
+            workers.step(self, &waiting)?;
+            known = waiting;
+            thread::sleep(TICK / 10);
         }
     }
 
@@ -170,7 +161,7 @@ impl Service {
             let round = self.agent.follow(&mut index, FOLLOW_WAIT).and_then(|access| {
                 self.access.send_replace(Arc::new(access));
                 self.announce()?;
-                self.retire_old_copies()
+                old_copies::retire(&self.agent, &self.node, &self.access())
             });
             let is_working = log.check("cannot follow the cluster's table", round).is_some();
             thread::sleep(if is_working { TICK / 4 } else { TICK });
@@ -186,24 +177,6 @@ impl Service {
         let access = self.access();
         if access.peers.get(&self.node).is_some_and(|peer| peer.machine.as_deref() != Some(&machine)) {
             self.agent.send(&VolumeCommand::Announce { node: self.node.clone(), machine })?;
-        }
-        Ok(())
-    }
-
-    /// Marks the data that a restore has replaced while this machine was away, so that no deployment adopts it.
-    fn retire_old_copies(&self) -> anyhow::Result<()> {
-        for (name, set) in &self.access().sets {
-            let Some(sources) = set.left_behind.get(&self.node) else { continue };
-            if LocalSet::all()?.contains_key(name) {
-                continue;
-            }
-            let stores = sources.iter().filter_map(|source| Store::of_source(source)).collect();
-            guard::serve(&GuardRequest::Retire { stores, current_node: set.node.clone() })?;
-            tracing::warn!(
-                "{name} was restored on {}, so the data on this machine is outdated; it is kept",
-                set.node
-            );
-            self.agent.change(name, SetChange::Retired { node: self.node.clone() })?;
         }
         Ok(())
     }

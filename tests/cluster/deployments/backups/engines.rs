@@ -162,7 +162,7 @@ fn mariadb_sqlite_and_a_mapped_file_are_restored_together_after_the_loss_of_thei
         });
         home.power_on();
         home.until_running();
-        next.shell_until("corediscover status", &|status| {
+        next.shell_until("corediscover status || true", &|status| {
             !status.contains("warning") && !status.contains("receives no units")
         });
     }

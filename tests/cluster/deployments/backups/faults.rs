@@ -168,7 +168,7 @@ impl Scene<'_> {
         assert_eq!((inspect(home, DATABASE, "State.Pid"), bank.transfers()), (process, acknowledged));
     }
 
-    /// The lease of a dead command makes the restore wait between the fetch and the switch.
+    /// The lease of a dead command makes the restore wait before it fetches anything.
     fn interrupt_the_restore_of_a_stopped_service(&self) {
         const RECORD: &str = "corediscover/apps/shop";
         let Self { project, home, bank, .. } = self;
@@ -184,7 +184,7 @@ impl Scene<'_> {
             until grep -qs 'is still running' restore.log; do kill -0 $!; sleep 0.2; done
             kill -TERM $!; ! wait $! && cat restore.log",
         );
-        assert_has(&output, "the data is unchanged");
+        assert!(!output.contains("stopping"), "{output}");
         project.run("corediscover app start db");
         assert_eq!(bank.transfers(), acknowledged);
     }
@@ -244,7 +244,7 @@ impl Scene<'_> {
         let Self { project, home, bank, .. } = self;
         home.shell(&format!("mount -t tmpfs -o size=1030m none {STAGING}"));
         project
-            .deploy(&bank::compose("{every: 24h, dump: '/bin/sleep 4321 | busybox yes', restore: 'true'}"));
+            .deploy(&bank::compose("{every: 24h, dump: '/bin/sleep 4321 & busybox yes', restore: 'true'}"));
         assert_has(&project.refusal("corediscover app backup"), "cannot save the output of the dump command");
         home.shell_until("! pgrep -fx '/bin/sleep 4321'", &|_| true);
         project.deploy(&bank::compose("{every: 24h, dump: exit 3, restore: 'true'}"));
@@ -319,7 +319,9 @@ services:
         let error = project.refusal("corediscover app -p files restore -y store");
         home.shell("chattr -i /mnt/files/z");
         assert_has(&error, "a part of the earlier data may be in /mnt/files/.corediscover-old-");
-        home.shell_until("corediscover status", &|status| status.contains("is not the data with which"));
+        home.shell_until("corediscover status || true", &|status| {
+            status.contains("is not the data with which")
+        });
         project.run("corediscover app -p files restore -y store");
         assert_eq!(home.shell("cat /mnt/files/a /mnt/files/z"), "1\n2");
     }
@@ -344,7 +346,7 @@ services:
     fn delete_the_backups(&self) {
         let project = &self.project;
         let [delete] = manual::lines("Deleting backups");
-        assert_has(&project.refusal(&delete), "db still has x-backup");
+        assert_has(&project.refusal(&delete), "db still gets backups");
         assert_has(&project.run("corediscover app rm --volumes 2>&1"), "the backups of shop stay");
         project.run("corediscover app restore db --into /root/after-removal");
         assert_has(&project.refusal(&delete), "--yes");

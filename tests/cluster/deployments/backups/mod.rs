@@ -1,10 +1,13 @@
 //! The backups of a database survive the loss of its machine.
 
 mod bank;
+mod by_default;
 mod engines;
 mod faults;
 mod figures;
+mod ledger;
 mod rebuild;
+mod unlisted;
 mod virtual_machine;
 mod webhook;
 
@@ -115,7 +118,7 @@ fn database_is_restored_elsewhere_after_its_machine_is_cut_off_or_destroyed() {
     let survivors = others(&machines, first);
     let bank = Bank(survivors[0]);
 
-    let [take, list] = manual::lines("Turning on backups");
+    let [take, list] = manual::lines("What is backed up");
     let acknowledged = bank.under_load(|| {
         project.run(&take);
         let acknowledged = bank.transfers();

@@ -57,7 +57,7 @@ fn scenario(machines: &[Machine; 1]) {
     let mut shop = Shop::deploy_with(machines, &old_binary(), "0.5");
     let containers = [shop.inspect("Id"), shop.inspect("State.Pid")];
     shop.upgrade(&binary());
-    assert_has(&shop.project.deploy(&compose("db")), "shop is up to date, at revision 1");
+    assert_has(&shop.project.deploy(&compose("db")), "every 15m");
     shop.check("the deployment with the new release");
     assert_eq!(
         [shop.inspect("Id"), shop.inspect("State.Pid")],

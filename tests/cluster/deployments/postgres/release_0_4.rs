@@ -31,7 +31,7 @@ fn scenario(machines: &[Machine; 1]) {
     // No command has yet switched the upgraded cluster to the protocol that backups need.
     shop.add_a_backup();
 
-    shop.project.run("corediscover app rollback 1");
+    shop.project.run("corediscover app rollback --yes 1");
     shop.check("the rollback to the revision of release 0.4");
     shop.assert_units_run(OLD_COMMAND);
 }

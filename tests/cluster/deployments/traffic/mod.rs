@@ -167,7 +167,7 @@ impl Shop<'_> {
             orders.assert_none_failed(&format!("the update to version {version}"));
             until_udp_reaches(&version.to_string());
         }
-        self.project.run("corediscover app rollback");
+        self.project.run("corediscover app rollback --yes");
         orders.assert_none_failed("the rollback");
         until_udp_reaches("3");
     }

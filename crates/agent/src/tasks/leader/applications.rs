@@ -1,10 +1,10 @@
-//! The leader's task that keeps the names, stable addresses and routes of applications in step with their units.
+//! The leader's task that keeps the names, stable addresses and routes of applications in step with their units and pins.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_agent_core::handle::{Consensus, Replica, Topic};
-use corediscover_catalog::applications::{Applications, Define, definitions};
+use corediscover_catalog::applications::{Applications, definitions, strays};
 use corediscover_catalog::schedule::Schedule;
 use corediscover_catalog::schedule::application::RECORD_PREFIX;
 use corediscover_catalog::state::{Catalog, Command, TableCommand, TableName};
@@ -56,12 +56,10 @@ impl ApplicationsTask {
     }
 
     /// Returns whether all commands were committed.
-    async fn write(&self, commands: Vec<Define>) -> bool {
+    async fn write(&self, commands: Vec<Command>) -> bool {
         for command in commands {
-            if let Err(error) =
-                self.consensus.propose(Command::Table(TableCommand::Applications(command))).await
-            {
-                tracing::debug!(%error, "cannot assign stable addresses, retrying");
+            if let Err(error) = self.consensus.propose(command).await {
+                tracing::debug!(%error, "cannot update the applications, retrying");
                 return false;
             }
         }
@@ -69,7 +67,9 @@ impl ApplicationsTask {
     }
 }
 
-fn commands(catalog: &Catalog) -> Vec<Define> {
+fn commands(catalog: &Catalog) -> Vec<Command> {
     let wanted = definitions(catalog.table(), |name| catalog.kv_value(&format!("{RECORD_PREFIX}{name}")));
-    catalog.table::<Applications>().commands(wanted, catalog.table())
+    let changes = catalog.table::<Applications>().commands(wanted, catalog.table());
+    let changes = changes.into_iter().map(|change| Command::Table(TableCommand::Applications(change)));
+    strays::deregistrations(catalog).into_iter().chain(changes).collect()
 }

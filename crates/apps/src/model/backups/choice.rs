@@ -1,16 +1,16 @@
 //! Chooses the backup that a restore takes.
 
-use std::str::FromStr;
+use std::ops::Range;
+use std::sync::Arc;
 
-use corediscover_base::size;
+use corediscover_base::{duration, size};
 use corediscover_catalog::schedule::application::UnitName;
-use corediscover_catalog::volume_backups::{Backup, Report, SetName, SetReport};
-use jiff::Timestamp;
-use jiff::civil::DateTime;
+use corediscover_catalog::volume_backups::{Backup, BackupSet, Report, SetName, SetReport};
+use corediscover_fleet::model::journal::since;
 use jiff::tz::TimeZone;
+use jiff::{Timestamp, ZonedDateTime};
 
 use super::{Refusal, refuse};
-use crate::model::compose::parse_with_days;
 
 const ID_DIGITS: usize = 8;
 const DAY_SECONDS: i64 = 86_400;
@@ -25,45 +25,42 @@ pub enum Moment {
     Id(String),
     /// The newest backup up to this time.
     Time(i64),
-    /// The last backup of a day in UTC, which begins at this time.
+    /// The last backup of a day, which begins at this time.
     Day(i64),
     SecondsAgo(i64),
 }
 
-impl FromStr for Moment {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
+impl Moment {
+    /// Accepts the times of `logs --since`, so one without a zone is in the zone of `now`.
+    pub fn parse(
+        text: &str,
+        now: &ZonedDateTime,
+        find_zone: impl Fn(&str) -> Option<TimeZone>,
+    ) -> Result<Self, &'static str> {
         let text = text.trim();
         if text.len() == ID_DIGITS && text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             return Ok(Self::Id(text.to_ascii_lowercase()));
         }
-        let ago = parse_with_days(text.trim_end_matches(" ago"));
-        let ago = ago.and_then(|ago| i64::try_from(ago.as_secs()).ok()).map(Self::SecondsAgo);
-        let with_offset = || text.parse().ok().map(|time: Timestamp| Self::Time(time.as_second()));
-        let in_utc = || {
-            let text = text.trim_end_matches(" UTC");
-            let time = TimeZone::UTC.to_timestamp(text.parse::<DateTime>().ok()?).ok()?.as_second();
-            Some(match text.matches(':').count() {
-                0 if !text.contains([' ', 'T']) => Self::Day(time),
-                // A minute includes all of its backups.
-                1 => Self::Time(time + 59),
-                _ => Self::Time(time),
-            })
+        // An age counts from the cluster's time.
+        if let Ok(age) = duration::parse_typed(text.trim_end_matches(" ago")) {
+            return Ok(Self::SecondsAgo(age.as_secs().try_into().unwrap_or(i64::MAX)));
+        }
+        let time = since::parse(text, now, find_zone)
+            .ok_or("write a backup's id, an age such as 2h, or a time such as \"2027-03-05 14:30\"")?
+            .as_second();
+        let Some((_, minutes)) = text.split_once(':') else {
+            return Ok(if text == "now" { Self::Time(time) } else { Self::Day(time) });
         };
-        ago.or_else(with_offset)
-            .or_else(in_utc)
-            .ok_or("write a backup's id, an age such as 2h, or a time in UTC such as \"2027-03-05 14:30\"")
+        // A minute includes all of its backups.
+        Ok(Self::Time(if minutes.get(2..3) == Some(":") { time } else { time + 59 }))
     }
-}
 
-impl Moment {
-    /// A local time that is taken for UTC would select a backup that already has the mistake.
+    /// A time in the wrong zone would select a backup that already has the mistake.
     pub fn check_past(&self, now: i64) -> Result<(), Refusal> {
         match self {
             Self::Time(time) | Self::Day(time) if *time > now + 60 => refuse(
-                format!("--at is in the future, because it is now {} UTC", shown_time(now)),
-                "write the time in UTC, or with its offset, as in 2027-03-05T14:30+01:00",
+                format!("--at is in the future, because it is now {}", shown_time(now)),
+                "a time without a zone is in that of this computer. Add one, as in \"2027-03-05 14:30 UTC\"",
             ),
             _ => Ok(()),
         }
@@ -71,7 +68,7 @@ impl Moment {
 }
 
 pub fn shown_time(time: i64) -> String {
-    Timestamp::from_second(time).unwrap_or_default().strftime("%Y-%m-%d %H:%M:%S").to_string()
+    Timestamp::from_second(time).unwrap_or_default().strftime("%Y-%m-%d %H:%M:%S UTC").to_string()
 }
 
 /// The set with the backups of a replica. It may be named after another service that shares the data.
@@ -92,6 +89,34 @@ pub fn find_set<'a>(
     let named =
         SetName::of_replica(application, service, number).and_then(|name| report.sets.get_key_value(&name));
     declared.filter(|(_, set)| !set.backups().is_empty()).or(named).or(declared)
+}
+
+/// The newest instant of which a set and all that were captured with it on `node` have a backup. A machine can die between two
+/// of its uploads. A set whose backups were failing does not hold the others back.
+pub fn last_common_instant(report: &Report, set: &SetReport, node: &str) -> Moment {
+    let (Some(own), Some(newest)) = (&set.declared, report.newest(set)) else { return Moment::Newest };
+    let companions = report.sets.values().filter(|other| {
+        let is_sound = |stored: &Arc<BackupSet>| {
+            stored.node == node && stored.last_attempt.as_ref().is_some_and(|attempt| attempt.error.is_none())
+        };
+        other.declared.as_ref().is_some_and(|theirs| theirs.shares_instant_with(own))
+            && other.stored.as_ref().is_some_and(is_sound)
+    });
+    let oldest = newest.time - 2 * i64::from(own.policy.interval_seconds);
+    let times = companions.filter_map(|other| Some(other.current_until(report.newest(other)?)));
+    let has_backup =
+        |time: &i64| set.backups().iter().any(|one| one.time <= *time && report.is_restorable(one));
+    times.filter(|time| *time >= oldest).min().filter(has_backup).map_or(Moment::Newest, Moment::Time)
+}
+
+/// The backup with the data that the old version has left to a revision. `attempt` lasts from the revision's start to its failure,
+/// because the return to the old version captures the data again.
+pub fn before_update(set: &SetReport, revision: u64, attempt: Range<i64>) -> Option<&Backup> {
+    let (mut backups, since) = (set.backups().iter(), attempt.start);
+    let captured = backups.clone().find(|backup| backup.is_before_update && attempt.contains(&backup.time));
+    captured.or_else(|| {
+        backups.rfind(|backup| backup.time < since && (backup.is_before_update || backup.revision < revision))
+    })
 }
 
 /// A newer backup that cannot be reached is no reason to take an older one silently, so `notes` names it.
@@ -155,7 +180,7 @@ pub(super) fn check_unambiguous(report: &Report, name: &SetName, newest: &Backup
         return Ok(());
     };
     let option = |backup: &Backup| {
-        format!("`--at {}` ({} UTC, {})", backup.id, shown_time(backup.time), size::format(backup.bytes()))
+        format!("`--at {}` ({}, {})", backup.id, shown_time(backup.time), size::format(backup.bytes()))
     };
     refuse(
         format!(
@@ -171,25 +196,38 @@ pub(super) fn check_unambiguous(report: &Report, name: &SetName, newest: &Backup
 
 #[cfg(test)]
 mod tests {
-    use super::Moment;
+    use jiff::tz::offset;
+
+    use super::{Moment, TimeZone, Timestamp, shown_time};
+
+    /// 2027-01-16 00:00 UTC
+    const DAY: i64 = 1_800_057_600;
+
+    fn parse(text: &str) -> Result<Moment, &'static str> {
+        let now = Timestamp::from_second(DAY + 3600).unwrap().to_zoned_datetime(TimeZone::fixed(offset(1)));
+        Moment::parse(text, &now, |_| None)
+    }
 
     #[test]
-    fn moment_is_an_id_an_age_or_a_time_in_utc() {
-        const DAY: i64 = 1_800_057_600;
+    fn moment_is_an_id_an_age_or_a_local_time() {
         for (text, wanted) in [
             ("1F2e3d4c", Moment::Id("1f2e3d4c".to_owned())),
             ("1h30m", Moment::SecondsAgo(5400)),
             ("3d", Moment::SecondsAgo(259_200)),
-            ("2027-01-16", Moment::Day(DAY)),
-            ("2027-01-16 00:01", Moment::Time(DAY + 119)),
-            ("2027-01-16 00:01:05", Moment::Time(DAY + 65)),
+            ("2 hours ago", Moment::SecondsAgo(7200)),
+            ("2027-01-16", Moment::Day(DAY - 3600)),
+            ("yesterday", Moment::Day(DAY - 3600 - 86_400)),
+            ("2027-01-16 01:01", Moment::Time(DAY + 119)),
+            ("01:01", Moment::Time(DAY + 119)),
+            ("2027-01-16T02:00+02:00", Moment::Time(DAY + 59)),
             ("2027-01-16T02:00:00+02:00", Moment::Time(DAY)),
+            (&shown_time(DAY + 65), Moment::Time(DAY + 65)),
         ] {
-            assert_eq!(text.parse(), Ok(wanted), "{text}");
+            assert_eq!(parse(text), Ok(wanted), "{text}");
         }
-        assert!(["", "yesterday", "14:30", "2027-02-30"].iter().all(|text| text.parse::<Moment>().is_err()));
-        let is_past = |text: &str| text.parse::<Moment>().unwrap().check_past(DAY + 3600).is_ok();
-        assert_eq!(["2027-01-16", "2027-01-16 01:00", "2027-01-16T02:00+01:00"].map(is_past), [true; 3]);
-        assert_eq!(["2027-01-17", "2027-01-16 02:00"].map(is_past), [false; 2]);
+        assert!(["", "soon", "2027-02-30"].iter().all(|text| parse(text).is_err()));
+        let is_past = |text: &str| parse(text).unwrap().check_past(DAY + 3600).is_ok();
+        assert_eq!(["2027-01-16", "2027-01-16 02:00", "2027-01-16T02:00+01:00"].map(is_past), [true; 3]);
+        assert_eq!(["2027-01-17", "2027-01-16 02:00 UTC"].map(is_past), [false; 2]);
     }
 }

@@ -78,8 +78,7 @@ impl Listing {
 
     pub fn text(&self) -> String {
         let mut rows = vec![
-            ["Service", "Backup", "Time (UTC)", "Age", "Revision", "Size", "Pause", "Copies"]
-                .map(str::to_owned),
+            ["Service", "Backup", "Time", "Age", "Revision", "Size", "Pause", "Copies"].map(str::to_owned),
         ];
         rows.extend(self.backups.iter().map(|row| {
             [

@@ -1,10 +1,12 @@
 //! The pure parts of `app backups` and `app restore`.
 
+mod capacity;
 mod choice;
 mod listing;
 mod restoration;
 
-pub use self::choice::{Moment, choose, find_set, shown_time};
+pub use self::capacity::{BackupFacts, NewData, Outlook, StoreSize};
+pub use self::choice::{Moment, before_update, choose, find_set, last_common_instant, shown_time};
 pub use self::listing::{Listing, survives_only_here};
 pub use self::restoration::{Item, Restoration, RestoreOptions};
 

@@ -1,9 +1,10 @@
 //! Plans a restore: the backups to fetch, the machine, and the replicas that stop and move.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use corediscover_catalog::schedule::application::{UnitName, accept_data_command};
 use corediscover_catalog::schedule::change::Change;
+use corediscover_catalog::schedule::cutovers::Restore;
 use corediscover_catalog::schedule::inventory::normalize_reference;
 use corediscover_catalog::schedule::rows::{Drain, Presence};
 use corediscover_catalog::volume_backups::{Backup, Report, SetName, part_name};
@@ -23,8 +24,19 @@ pub struct RestoreOptions {
     /// The node name of the machine that the operator has chosen.
     pub node: Option<String>,
     pub moment: Moment,
+    /// The moments that take precedence for some sets, by their names.
+    pub moments: BTreeMap<String, Moment>,
     /// Whether the data without a backup may be left behind.
     pub without_data: bool,
+    /// Whether the replicas of a lost machine may start although none of their data has a backup.
+    pub may_start_empty: bool,
+}
+
+impl RestoreOptions {
+    /// The moments with which an interrupted restore is repeated.
+    pub fn moments_of(row: &Restore) -> impl Iterator<Item = (String, Moment)> {
+        row.backups.iter().map(|(set, id)| (set.clone(), Moment::Id(id.clone())))
+    }
 }
 
 /// One backup, and the stores that it fills.
@@ -88,22 +100,23 @@ impl Restoration {
             notes: Vec::new(),
         };
         plan.check_source(snapshot)?;
-        let Some(first) = plan.item(report, named, &options.moment)? else {
-            let advice = "`x-backup: true` in the Compose file turns them on, and `corediscover app backups` lists them";
+        let mut moment = options.moment.clone();
+        if let Some(first) = plan.item(report, named, options)? {
+            if !is_lost && moment == Moment::Newest && options.moments.is_empty() {
+                check_unambiguous(report, &first.set, &first.backup)?;
+            }
+            if let Moment::Id(_) = moment {
+                moment = Moment::Time(report.sets[&first.set].current_until(&first.backup));
+            }
+            plan.items.push(first);
+        } else if !(is_lost && options.may_start_empty) {
+            let advice = "`corediscover app backups` lists the services that have some";
             return refuse("the service has no backups", advice);
-        };
-        if !is_lost && options.moment == Moment::Newest {
-            check_unambiguous(report, &first.set, &first.backup)?;
         }
-        let moment = if let Moment::Id(_) = options.moment {
-            Moment::Time(first.backup.time)
-        } else {
-            options.moment.clone()
-        };
-        plan.items.push(first);
+        let options = &RestoreOptions { moment, ..options.clone() };
         for member in plan.members.clone().iter().filter(|_| is_lost) {
             if written_by(member).iter().any(|store| !plan.restores(store)) {
-                let item = plan.item(report, member, &moment)?;
+                let item = plan.item(report, member, options)?;
                 plan.items.extend(item);
             }
         }
@@ -154,16 +167,22 @@ impl Restoration {
     }
 
     /// Returns `None` if the replica has no set, or if its set is already planned.
-    fn item(&mut self, report: &Report, member: &Member, moment: &Moment) -> Result<Option<Item>, Refusal> {
+    fn item(
+        &mut self,
+        report: &Report,
+        member: &Member,
+        options: &RestoreOptions,
+    ) -> Result<Option<Item>, Refusal> {
         let found = UnitName::parse(&member.unit.name)
             .and_then(|name| find_set(report, name.application, name.service, name.replica()?.1));
         let Some((name, set)) = found.filter(|(name, _)| self.items.iter().all(|item| item.set != **name))
         else {
             return Ok(None);
         };
-        if set.backups().is_empty() && !self.items.is_empty() {
+        if set.backups().is_empty() && (options.may_start_empty || !self.items.is_empty()) {
             return Ok(None);
         }
+        let moment = options.moments.get(name.as_str()).unwrap_or(&options.moment);
         let backup = choose(report, name, set, moment, &mut self.notes)?.clone();
         // The paths come from the signed units. The backup only selects among them.
         let written: BTreeSet<Store> = self.members.iter().flat_map(written_by).collect();

@@ -9,10 +9,22 @@ use serde_json::Value;
 use super::extensions::texts;
 
 pub(super) const BACKUP_FORMS: &str =
-    "write `x-backup: true`, or a mapping with some of the keys every, pause, exclude, dump and restore";
+    "write `x-backup: false`, or a mapping with some of the keys every, pause, exclude, dump and restore";
+/// The default of `pause`.
+pub const PAUSE_MILLIS: u32 = 2000;
 const INTERVALS: RangeInclusive<Duration> = Duration::from_secs(10)..=Duration::from_hours(7 * 24);
 /// Health checks and clients give up on a service that is frozen for longer.
 const PAUSES: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_mins(1);
+const WITH_PIPEFAIL: &str = include_str!("with_pipefail.sh");
+
+#[derive(Debug, Clone, Default)]
+pub enum BackupChoice {
+    /// The service has no `x-backup`, so all of its data that can have backups gets them.
+    #[default]
+    Unset,
+    Off,
+    On(Backup),
+}
 
 #[derive(Debug, Clone)]
 pub struct Backup {
@@ -29,7 +41,7 @@ impl Default for Backup {
     fn default() -> Self {
         Self {
             every: Duration::from_mins(15),
-            pause: Duration::from_secs(2),
+            pause: Duration::from_millis(PAUSE_MILLIS.into()),
             exclude: Vec::new(),
             dump: Vec::new(),
             restore: Vec::new(),
@@ -38,9 +50,10 @@ impl Default for Backup {
 }
 
 impl Backup {
-    pub(super) fn read(value: &Value) -> Result<Option<Self>, String> {
+    pub(super) fn read(value: &Value) -> Result<BackupChoice, String> {
         let keys = match value {
-            Value::Bool(is_on) => return Ok(is_on.then(Self::default)),
+            Value::Bool(true) => return Ok(BackupChoice::On(Self::default())),
+            Value::Bool(false) => return Ok(BackupChoice::Off),
             Value::Object(keys) => keys,
             _ => return Err(format!("{value} is neither true, false nor a mapping")),
         };
@@ -61,20 +74,12 @@ impl Backup {
         if !backup.dump.is_empty() && keys.contains_key("pause") {
             return Err("pause has no effect with dump, which freezes nothing".to_owned());
         }
-        Ok(Some(backup))
-    }
-}
-
-/// Go's durations have no days, but backups are kept for days.
-pub fn parse_with_days(text: &str) -> Option<Duration> {
-    match text.strip_suffix('d') {
-        Some(days) => Some(Duration::from_hours(24) * days.parse::<u32>().ok()?),
-        None => duration::parse_positive(text).ok(),
+        Ok(BackupChoice::On(backup))
     }
 }
 
 fn time(key: &str, value: &Value, range: &RangeInclusive<Duration>) -> Result<Duration, String> {
-    let time = value.as_str().and_then(parse_with_days);
+    let time = value.as_str().and_then(|text| duration::parse_typed(text).ok());
     time.filter(|time| range.contains(time)).ok_or_else(|| {
         let (least, most) = (duration::format(*range.start()), duration::format(*range.end()));
         format!("{key} is {value}, but must be a duration from {least} to {most}")
@@ -90,7 +95,29 @@ fn command(key: &str, value: &Value) -> Result<Vec<String>, String> {
     if value.is_array() {
         return Ok(words);
     }
-    // Older versions of dash lack this option, and would exit.
-    let script = format!("(set -o pipefail) 2>/dev/null && set -o pipefail\n{}", words.concat());
-    Ok(vec!["/bin/sh".to_owned(), "-ec".to_owned(), script])
+    let script = words.concat();
+    let arguments: &[&str] =
+        if script.replace("||", "").contains('|') { &[WITH_PIPEFAIL, "sh", &script] } else { &[&script] };
+    Ok(["/bin/sh", "-ec"].iter().chain(arguments).map(|word| (*word).to_owned()).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::command;
+
+    #[test]
+    fn command_fails_if_any_part_of_its_pipe_fails() {
+        for (script, succeeds) in
+            [("false | cat", false), ("echo | cat", true), ("false || true", true), ("false; true", false)]
+        {
+            let words = command("dump", &script.into()).unwrap();
+            assert_eq!(
+                Command::new(&words[0]).args(&words[1..]).output().unwrap().status.success(),
+                succeeds,
+                "{script}"
+            );
+        }
+    }
 }

@@ -71,4 +71,15 @@ pub struct UpdateConfig {
     pub order: String,
     pub parallelism: Option<Integer>,
     pub monitor: Option<Time>,
+    pub failure_action: Option<FailureAction>,
+}
+
+/// Decides about a service with data whose new version has run when the deployment fails.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum FailureAction {
+    Rollback,
+    /// The service keeps its new version.
+    #[serde(alias = "continue")]
+    Pause,
 }

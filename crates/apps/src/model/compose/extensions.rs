@@ -3,7 +3,7 @@
 use corediscover_catalog::schedule::cron::{Cron, CronError};
 use serde_json::{Map, Value};
 
-use super::backup::{BACKUP_FORMS, Backup};
+use super::backup::{BACKUP_FORMS, Backup, BackupChoice};
 use super::scalars::{Text, Time, is_unset};
 use crate::model::Problem;
 
@@ -14,7 +14,7 @@ const DRAIN_SECONDS_MAX: u64 = 3600;
 #[derive(Debug, Clone, Default)]
 pub struct Extensions {
     pub routes: Vec<Route>,
-    pub backup: Option<Backup>,
+    pub backup: BackupChoice,
     /// The published ports that get the PROXY protocol.
     pub proxy_protocol: Vec<String>,
     pub drain_seconds: Option<u64>,
@@ -41,7 +41,7 @@ impl Extensions {
         let routes = |value: &Value| one_or_many(value).iter().map(route).collect();
         Ok(Self {
             routes: reader.read("x-routes", ROUTE_FORMS, routes)?.unwrap_or_default(),
-            backup: reader.read("x-backup", BACKUP_FORMS, Backup::read)?.flatten(),
+            backup: reader.read("x-backup", BACKUP_FORMS, Backup::read)?.unwrap_or_default(),
             proxy_protocol: reader.list("x-proxy-protocol", "list published TCP ports, as in [2525]")?,
             drain_seconds: reader.read("x-drain", "write it as in 90s or 2m", drain_seconds)?,
             job: reader.switch("x-job")?,

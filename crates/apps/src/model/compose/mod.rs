@@ -14,9 +14,9 @@ use std::path::{Component, Path, PathBuf};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-pub use self::backup::parse_with_days;
+pub use self::backup::{Backup, BackupChoice, PAUSE_MILLIS};
 pub use self::definitions::{FileDefinition, Network, Volume};
-pub use self::deploy::DeviceRequest;
+pub use self::deploy::{DeviceRequest, FailureAction};
 use self::extensions::Extensions;
 pub use self::extensions::{ROUTE_FORMS, Route};
 pub use self::mount::{FileGrant, Mount, MountKind};
@@ -259,6 +259,9 @@ fn unreadable(place: &str, reason: &dyn std::fmt::Display) -> Problem {
 /// Compose omits most extensions from its JSON. They are copied down to the sections of a service, such as `deploy`.
 fn copy_extensions(yaml: &Value, json: &mut Value, depth: usize) {
     const DEPTH_MAX: usize = 4;
+    if let (Value::Array(from), Value::Array(to)) = (yaml, &mut *json) {
+        return from.iter().zip(to).for_each(|(value, inner)| copy_extensions(value, inner, depth));
+    }
     let (Value::Object(from), Value::Object(to)) = (yaml, json) else { return };
     for (key, value) in from {
         if let Some(inner) = to.get_mut(key).filter(|_| depth < DEPTH_MAX) {

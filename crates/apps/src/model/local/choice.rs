@@ -171,7 +171,8 @@ impl<'a> Decider<'a> {
             local.choice = (!tree.is_file()).then_some(Choice::Empty);
             return Treatment::Data;
         } else if tree.is_file() && tree.bytes() <= BYTES_MAX as u64 {
-            return Treatment::Sent;
+            local.choice = self.is_new_database(path, &local.shown).then_some(Choice::Upload);
+            return if local.choice.is_some() { Treatment::Data } else { Treatment::Sent };
         } else if let Some((_, parent)) = inherited {
             local.choice = parent.choice;
         } else if self.mounts_each_file(path) {
@@ -189,6 +190,14 @@ impl<'a> Decider<'a> {
         };
         self.request_choice(path, local, &doubt);
         Treatment::Data
+    }
+
+    /// An upload must not replace the copy that a running version may have changed.
+    fn is_new_database(&self, path: &Path, shown: &str) -> bool {
+        let mut services = self.users[path].all.iter().map(|name| &self.project.services[*name]);
+        self.trees[path].root().is_some_and(|root| root.is_database)
+            && services.all(|service| service.may_be_pinned() && service.replicas() < 2)
+            && self.circumstances.earlier.iter().all(|version| !version.remembered.owners.contains_key(shown))
     }
 
     fn request_choice(&mut self, path: &Path, local: &LocalPath, doubt: &str) {

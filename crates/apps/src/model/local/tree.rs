@@ -31,6 +31,8 @@ pub struct Entry {
     pub has_own_owner: bool,
     /// Whether it is a small text file that git does not track, in a directory with tracked files.
     pub is_loose_text: bool,
+    /// Whether it is the root of its tree, and an SQLite database.
+    pub is_database: bool,
 }
 
 #[derive(Debug, Clone, Default)]

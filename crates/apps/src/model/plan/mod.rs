@@ -5,9 +5,12 @@ mod placement;
 use std::collections::{BTreeMap, BTreeSet};
 
 use corediscover_catalog::schedule::application::{JOB_PREFIX, UnitName};
+use corediscover_catalog::schedule::inventory::REPLICA_RULES;
 use corediscover_catalog::schedule::jobs;
 use corediscover_catalog::schedule::messages::Health;
 use corediscover_catalog::schedule::rows::{Phase, SignedUnit};
+use corediscover_catalog::volume_backups::Policy;
+use corediscover_scheduler::fleetctl::scheduled::is_online;
 use serde::Serialize;
 
 use super::Problem;
@@ -16,7 +19,7 @@ use super::record::Revision;
 use super::snapshot::Snapshot;
 use super::stopping::is_stopped;
 use super::target::{Service, Target};
-use super::unit::{Description, ReplicaRules};
+use super::unit::{Description, ReplicaRules, with_backups};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -62,6 +65,8 @@ pub struct Plan {
     pub services: BTreeMap<String, ServicePlan>,
     /// The versions and anchors that the table lacks. They never run.
     pub inactive: Vec<Wanted>,
+    /// The replicas that keep running, and only get other settings for their backups.
+    pub amended: Vec<Wanted>,
     pub pinned: Vec<PinnedGroup>,
     /// The services that the plan leaves alone because the machine with their data is lost.
     pub unavailable: BTreeMap<String, Problem>,
@@ -84,14 +89,17 @@ impl Plan {
         let mut plan = Self::default();
         for (name, service) in target.services.iter().filter(|(name, _)| is_selected(name)) {
             let holder = target.unit(name, &service.state.version).unit();
-            if snapshot.trusted_text(&holder) != Some(&service.text) {
-                plan.inactive
-                    .push(Wanted { unit: unsigned(holder, service.text.clone()), ..Wanted::default() });
+            let backup = service.description.backup.as_ref();
+            // It keeps the settings of backups while the service has no replica.
+            let stored = with_backups(&service.text, backup);
+            if snapshot.trusted_text(&holder).is_none() || snapshot.files[&holder].text != stored {
+                plan.inactive.push(Wanted { unit: unsigned(holder, stored), ..Wanted::default() });
             }
             let rules = ReplicaRules {
                 conflicts: conflicts(target, name, snapshot),
                 shares_data_with: co_writers(target, name),
                 nodes: BTreeSet::new(),
+                backup: backup.cloned(),
             };
             let text = rules.append_to(&service.text);
             let replicas = instances(name, service, revision).into_iter().map(|instance| {
@@ -99,17 +107,17 @@ impl Plan {
                 let is_placed = snapshot.overview.units.get(&name).is_some_and(|unit| {
                     unit.desired > Phase::Inactive && unit.copies.values().all(|copy| !copy.held)
                 });
-                let is_stored = is_placed && snapshot.trusted_text(&name) == Some(&service.text);
+                let mut is_stored = is_placed && snapshot.trusted_text(&name) == Some(&service.text);
+                if is_stored && let Some(amended) = amendment(&name, backup, snapshot) {
+                    is_stored = can_amend(&amended, snapshot);
+                    plan.amended.extend(is_stored.then_some(amended));
+                }
                 Wanted { unit: unsigned(name, text.clone()), node: None, is_stored }
             });
+            let replicas = replicas.collect();
             plan.services.insert(
                 name.clone(),
-                ServicePlan {
-                    action: Action::Keep,
-                    replicas: replicas.collect(),
-                    obsolete: Vec::new(),
-                    rules,
-                },
+                ServicePlan { action: Action::Keep, replicas, obsolete: Vec::new(), rules },
             );
         }
         for (name, _) in snapshot.units(&target.application).filter(|(name, _)| is_selected(name.service)) {
@@ -158,11 +166,27 @@ impl Plan {
 
     pub fn changes_nothing(&self) -> bool {
         self.inactive.is_empty()
+            && self.amended.is_empty()
             && self
                 .services
                 .values()
                 .all(|service| service.action == Action::Keep && service.obsolete.is_empty())
     }
+}
+
+/// The stored unit with this policy, unless it has it already.
+fn amendment(unit: &str, policy: Option<&Policy>, snapshot: &Snapshot) -> Option<Wanted> {
+    let stored = &snapshot.files[unit].text;
+    let (text, node) =
+        (with_backups(stored, policy), snapshot.overview.pins.get(unit).map(|pin| pin.node.clone()));
+    (text != *stored).then(|| Wanted { unit: unsigned(unit.to_owned(), text), node, is_stored: false })
+}
+
+/// A machine with release 0.5 restarts the unit, which the plan must then show and wait for.
+fn can_amend(amended: &Wanted, Snapshot { overview, .. }: &Snapshot) -> bool {
+    let node = amended.node.as_ref().filter(|node| is_online(overview, node));
+    node.and_then(|node| overview.inventories.get(node))
+        .is_none_or(|found| found.abilities.contains(REPLICA_RULES))
 }
 
 fn instances(name: &str, Service { state, description, .. }: &Service, revision: &Revision) -> Vec<String> {

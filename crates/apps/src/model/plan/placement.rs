@@ -62,6 +62,7 @@ impl Plan {
                 let pin = snapshot.overview.pins.get(&wanted.unit.name).map(|pin| &pin.node);
                 if wanted.is_stored && wanted.node.is_some() && pin != wanted.node.as_ref() {
                     (wanted.is_stored, part.action) = (false, Action::Update);
+                    self.amended.retain(|amended| amended.unit.name != wanted.unit.name);
                 }
             }
             if part.starts_replicas() {

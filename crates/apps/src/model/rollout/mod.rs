@@ -108,6 +108,11 @@ struct Sequence {
     began: Option<Duration>,
     /// When each unit was first seen to have failed.
     failing: BTreeMap<String, Duration>,
+    /// The machines on which it replaces replicas with data.
+    data_nodes: BTreeSet<String>,
+    has_begun: bool,
+    /// Whether its failure ends only this sequence.
+    may_fail: bool,
 }
 
 pub struct Rollout {
@@ -160,6 +165,7 @@ impl Rollout {
                     stage,
                     depends_on,
                     is_new: matches!(part.action, Action::Create | Action::Start),
+                    data_nodes: steps::data_nodes(part, service),
                     recovery_time,
                     ..Sequence::default()
                 },
@@ -216,6 +222,28 @@ impl Rollout {
         }
     }
 
+    /// Keeps the services that are the same in all of `revisions` from failing the rollout. They still get a restart if
+    /// they are down when their dependencies are back.
+    pub fn tolerate_unchanged(&mut self, plan: &Plan, target: &Target, revisions: &[&Revision]) {
+        for (name, part) in plan.available().filter(|(_, part)| part.action == Action::Keep) {
+            let is_same = |revision: &&Revision| {
+                let (old, new) = (revision.services.get(name), target.services.get(name));
+                old.zip(new).is_some_and(|(old, new)| {
+                    (&old.version, old.replicas) == (&new.state.version, new.state.replicas)
+                })
+            };
+            if !revisions.iter().all(is_same) {
+                continue;
+            }
+            self.sequences.entry(name.clone()).or_default().may_fail = true;
+            for step in self.sequences.values_mut().flat_map(|sequence| &mut sequence.steps) {
+                if let Step::Wait(units) = step {
+                    units.retain(|unit| part.replicas.iter().all(|wanted| wanted.unit.name != *unit));
+                }
+            }
+        }
+    }
+
     /// Watches the replicas whose version differs from that in `previous`.
     pub fn monitor_updates(&mut self, plan: &Plan, target: &Target, previous: &Revision) {
         for (name, Service { state, .. }) in &target.services {
@@ -260,7 +288,10 @@ impl Rollout {
         for sequence in self.sequences.values_mut().filter(|sequence| sequence.began.is_some()) {
             let is_complete = match sequence.steps[0] {
                 Step::Monitor => self.monitor.is_over(tick),
-                _ => sequence.check(overview, now, self.timeout, &self.stopping, tick)?,
+                _ => match sequence.check(overview, now, self.timeout, &self.stopping, tick) {
+                    Err(_) if sequence.may_fail => true,
+                    result => result?,
+                },
             };
             if is_complete {
                 sequence.steps.pop_front();
@@ -280,7 +311,8 @@ impl Rollout {
             let orders = self.orders(&step.clone(), overview);
             self.touched.extend((!orders.is_empty() && name != REMAINING_SEQUENCE).then(|| name.clone()));
             tick.orders.extend(orders);
-            self.sequences.entry(name).or_default().began = Some(now);
+            let sequence = self.sequences.entry(name).or_default();
+            (sequence.began, sequence.has_begun) = (Some(now), true);
         }
         // Only a record that was edited by hand can have a cycle of dependencies.
         if self.sequences.values().all(|sequence| sequence.began.is_none()) {
@@ -308,6 +340,7 @@ impl Rollout {
         };
         self.sequences.values().all(|other| other.stage >= sequence.stage || other.steps.is_empty())
             && sequence.depends_on.iter().all(is_met)
+            && !self.sequences.values().any(|other| other.excludes(sequence))
     }
 
     fn orders(&mut self, step: &Step, overview: &Overview) -> Vec<Order> {
@@ -365,6 +398,16 @@ fn is_global(overview: &Overview, unit: &str) -> bool {
 }
 
 impl Sequence {
+    /// Services with data on different machines may be the members of one quorum, so they are replaced one at a time.
+    fn excludes(&self, other: &Self) -> bool {
+        self.has_begun
+            && !self.steps.is_empty()
+            && !other.has_begun
+            && !self.data_nodes.is_empty()
+            && !other.data_nodes.is_empty()
+            && self.data_nodes != other.data_nodes
+    }
+
     /// Whether the first step is complete.
     fn check(
         &mut self,

@@ -6,7 +6,7 @@ use corediscover_catalog::schedule::application::UnitName;
 use corediscover_scheduler::model::progress::{Progress, progress};
 
 use crate::model::local::DATA_DIRECTORY;
-use crate::model::plan::{Plan, ServicePlan, Wanted};
+use crate::model::plan::{Action, Plan, ServicePlan, Wanted};
 use crate::model::record::{Condition, ServiceState};
 use crate::model::snapshot::Snapshot;
 use crate::model::target::{Service, Target};
@@ -131,6 +131,13 @@ pub(super) fn of_service(
     steps.push(Step::Stop(serving));
     steps.retain(|step| !matches!(step, Step::Start(units) | Step::Stop(units) if units.is_empty()));
     steps.into()
+}
+
+/// The machines on which a plan replaces the replicas of a service with data.
+pub(super) fn data_nodes(part: &ServicePlan, service: Option<&Service>) -> BTreeSet<String> {
+    let is_affected =
+        part.action == Action::Update && service.is_some_and(|one| one.description.keeps_data());
+    part.replicas.iter().filter(|_| is_affected).filter_map(|wanted| wanted.node.clone()).collect()
 }
 
 /// The dependencies of a service, including those of its jobs. A rollback and a removal run no jobs, but a web

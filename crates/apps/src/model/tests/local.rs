@@ -47,6 +47,7 @@ impl Checkout {
                     is_tracked: tracked.contains(name),
                     is_loose_text: name.ends_with("yml"),
                     has_own_owner: false,
+                    is_database: name.ends_with("sqlite"),
                 },
             )
         };
@@ -120,6 +121,18 @@ fn content_and_git_decide_without_a_flag() {
             "{mount}"
         );
     }
+}
+
+#[test]
+fn writable_database_file_is_data_unless_the_service_has_several_replicas() {
+    let (checkout, mut web) = (Checkout::with(&[], &["app.sqlite"]), mounting(&["app.sqlite"]));
+    assert_eq!(checkout.treatment(json!({"web": web}), "app.sqlite"), Treatment::Data);
+    assert_eq!(
+        checkout.treatment(json!({"web": mounting(&["app.sqlite:ro"])}), "app.sqlite"),
+        Treatment::Sent
+    );
+    web["scale"] = 2.into();
+    assert_eq!(checkout.treatment(json!({"web": web}), "app.sqlite"), Treatment::Sent);
 }
 
 #[test]

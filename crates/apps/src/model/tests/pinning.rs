@@ -54,7 +54,7 @@ fn a_service_whose_machine_is_dead_is_refused_instead_of_starting_without_its_da
     }
     let problem = node(&snapshot, &Findings::new()).unwrap_err();
     assert_eq!(problem.to_string(), "services.db.volumes: its data is on host-2, but it is dead");
-    assert!(problem.fix.contains("move --without-data db HOST"), "{}", problem.fix);
+    assert!(problem.fix.contains("fleet replace host-2"), "{}", problem.fix);
 }
 
 #[test]

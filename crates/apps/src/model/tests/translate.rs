@@ -62,13 +62,6 @@ fn values_that_act_differently_than_in_compose_get_a_note() {
         (json!({"image": "a", "depends_on": {"db": {"restart": true}}}), "depends_on.db.restart"),
         (json!({"image": "a", "ports": [{"target": 80, "published": "8000-8010", "mode": "host"}]}), "ports"),
         (json!({"image": "a", "network_mode": "host", "x-pinned": false}), "network_mode"),
-        (json!({"image": "a", "x-jobs": true}), "x-jobs"),
-        (json!({"image": "a", "x-pin": false}), "x-pin"),
-        (json!({"image": "a", "x-together": true}), "x-together"),
-        (json!({"image": "a", "deploy": {"x-routes": ["a.test"]}}), "deploy.x-routes"),
-        (json!({"image": "a", "x-drian": "2m"}), "x-drian"),
-        (json!({"image": "a", "x-allow": ["::1"]}), "x-allow"),
-        (json!({"image": "a", "deploy": {"x-drain": "2m"}}), "deploy.x-drain"),
         (binding("/tmp/db", false), "volumes"),
         (binding("/srv/media", true), "volumes"),
     ] {
@@ -78,6 +71,51 @@ fn values_that_act_differently_than_in_compose_get_a_note() {
             matches!(&notes[..], [note] if note.starts_with(&format!("services.a.{key}: "))),
             "{notes:?}"
         );
+    }
+}
+
+#[test]
+fn misspelt_or_misplaced_extension_is_refused_with_the_right_key() {
+    for (keys, fix) in [
+        (json!({"x-jobs": true}), "write x-job directly in the service"),
+        (json!({"x-pin": false}), "write x-pinned"),
+        (json!({"x-backups": true}), "write x-backup directly"),
+        (json!({"x-cron": "@daily"}), "write x-schedule"),
+        (json!({"x-together": true}), "write x-together at the top level"),
+        (json!({"x-drian": "2m"}), "write x-drain"),
+        (json!({"x-allow": ["::1"]}), "`allow` in an entry of x-routes"),
+        (json!({"deploy": {"x-routes": ["a.test"]}}), "write x-routes directly"),
+        (json!({"labels": {"x-backup": "true"}}), "write x-backup directly"),
+        (
+            json!({"volumes": [{"type": "tmpfs", "target": "/a", "x-backup": true}]}),
+            "write x-backup directly",
+        ),
+    ] {
+        let mut service = keys.clone();
+        service["image"] = "a".into();
+        let problems =
+            translate(&project(json!({"a": service})), &Inputs::default()).err().unwrap_or_default();
+        assert!(matches!(&problems[..], [problem] if problem.fix.contains(fix)), "{keys}: {problems:?}");
+    }
+    translate(&project(json!({"a": {"image": "a", "x-other-tool": 1}})), &Inputs::default())
+        .map(drop)
+        .unwrap();
+}
+
+#[test]
+fn extension_at_the_top_level_is_refused_unless_it_can_be_an_anchor() {
+    for (key, value, is_anchor) in [
+        ("x-backup", json!(true), false),
+        ("x-backups", json!({"every": "5m"}), false),
+        ("x-schedule", json!("@daily"), false),
+        ("x-schedule", json!("@hourly"), true),
+        ("x-job", json!({"image": "a"}), true),
+        ("x-timeout", json!("1m"), true),
+    ] {
+        let mut document = document(json!({"a": {"image": "a", "environment": {"WHEN": "@hourly"}}}));
+        document[key] = value;
+        let project = Project::new(Path::new("/project"), document, &Value::Null).unwrap();
+        assert_eq!(translate(&project, &Inputs::default()).is_ok(), is_anchor, "{key}");
     }
 }
 

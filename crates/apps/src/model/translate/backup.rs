@@ -1,4 +1,4 @@
-//! `x-backup`: the data that is backed up, and the commands of a dump.
+//! The data that is backed up, and the commands of a dump.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -7,6 +7,7 @@ use corediscover_catalog::schedule::attachments::{AttachedFile, Content};
 use corediscover_catalog::volume_backups::{Policy, RECIPE_FILE, Recipe, RecipeMount, part_name};
 
 use super::Builder;
+use crate::model::compose::{Backup, BackupChoice};
 use crate::model::{Problem, enumerate};
 
 const KEY: &str = "x-backup";
@@ -15,8 +16,13 @@ const SOURCES_MAX: usize = 16;
 
 /// Must follow the placement, which decides about the pins.
 pub(super) fn add_policies(builders: &mut [Builder<'_>]) -> Vec<Problem> {
+    let with_choice =
+        builders.iter().filter(|one| !matches!(one.service.extensions.backup, BackupChoice::Unset));
+    let mounts =
+        with_choice.flat_map(|builder| &builder.description.mounts).filter(|mount| mount.is_writable);
+    let decided: Vec<String> = mounts.map(|mount| mount.source.clone()).collect();
     let mut problems: Vec<Problem> =
-        builders.iter_mut().filter_map(|builder| builder.add_policy().err()).collect();
+        builders.iter_mut().filter_map(|builder| builder.add_policy(&decided).err()).collect();
     let mut parts = BTreeMap::new();
     for builder in &*builders {
         let Some(policy) = &builder.description.backup else { continue };
@@ -39,9 +45,27 @@ pub(super) fn add_policies(builders: &mut [Builder<'_>]) -> Vec<Problem> {
 }
 
 impl Builder<'_> {
-    fn add_policy(&mut self) -> Result<(), Problem> {
-        let Some(backup) = &self.service.extensions.backup else { return Ok(()) };
-        let mounts = self.backed_up_mounts(&backup.exclude)?;
+    /// `decided` is the data of the services with `x-backup`, whose choice also holds for those that share it.
+    fn add_policy(&mut self, decided: &[String]) -> Result<(), Problem> {
+        let (backup, mounts) = match &self.service.extensions.backup {
+            BackupChoice::Off => return Ok(()),
+            BackupChoice::On(backup) => (backup, self.backed_up_mounts(&backup.exclude)?),
+            BackupChoice::Unset => {
+                let mut mounts = self.backed_up_mounts(&[])?;
+                let is_decided =
+                    |source: &str| decided.iter().any(|other| Path::new(source).starts_with(other));
+                mounts.retain(|mount| !is_decided(&mount.source) && !self.has_driver_options(mount));
+                let description = &self.description;
+                if mounts.is_empty()
+                    || !description.rules.pinned
+                    || description.is_stateless
+                    || description.runs_to_completion()
+                {
+                    return Ok(());
+                }
+                (&Backup::default(), mounts)
+            }
+        };
         self.check_backup(&mounts)?;
         let has_dump = !backup.dump.is_empty();
         // A restore would empty the mounts that the dump does not include.
@@ -65,9 +89,6 @@ impl Builder<'_> {
             has_dump,
         });
         if has_dump {
-            if backup.dump.iter().any(|word| word.replace("||", "").contains('|')) {
-                self.note(KEY, "in a shell without pipefail, a pipe hides the failure of a dump; restic compresses the output itself");
-            }
             let recipe = Recipe {
                 dump: backup.dump.clone(),
                 restore: backup.restore.clone(),
@@ -112,7 +133,7 @@ impl Builder<'_> {
             return Err(self.problem(
                 KEY,
                 "it excludes all of the service's data",
-                "exclude less, or remove the key",
+                "exclude less, or write `x-backup: false`",
             ));
         }
         let is_included = |inner: &&RecipeMount| {
@@ -128,12 +149,13 @@ impl Builder<'_> {
         Ok(mounts)
     }
 
+    fn has_driver_options(&self, mount: &RecipeMount) -> bool {
+        let mut volumes =
+            self.container.volumes.iter().filter(|one| one.name.as_ref() == Some(&mount.source));
+        volumes.any(|volume| volume.driver_opts.as_ref().is_some_and(|options| !options.is_empty()))
+    }
+
     fn check_backup(&self, mounts: &[RecipeMount]) -> Result<(), Problem> {
-        let has_options = |mount: &&RecipeMount| {
-            let mut volumes =
-                self.container.volumes.iter().filter(|one| one.name.as_ref() == Some(&mount.source));
-            volumes.any(|volume| volume.driver_opts.as_ref().is_some_and(|options| !options.is_empty()))
-        };
         let (reason, fix) = if self.description.runs_to_completion() {
             ("a job has no backups".to_owned(), "move the key to a service that writes to the same data")
         } else if mounts.is_empty() {
@@ -146,7 +168,7 @@ impl Builder<'_> {
                 "only the data of a pinned service has backups".to_owned(),
                 "remove `x-pinned: false` or `deploy.mode: global`, or this key",
             )
-        } else if let Some(mount) = mounts.iter().find(has_options) {
+        } else if let Some(mount) = mounts.iter().find(|mount| self.has_driver_options(mount)) {
             (
                 format!("the volume {} has driver_opts, so it could not be restored elsewhere", mount.source),
                 "mount its directory instead, or exclude it",
@@ -154,7 +176,7 @@ impl Builder<'_> {
         } else if mounts.len() > SOURCES_MAX {
             (
                 format!("a backup is limited to {SOURCES_MAX} volumes and paths"),
-                "exclude some, or mount a common parent",
+                "list some under `exclude`, mount a common parent, or write `x-backup: false`",
             )
         } else {
             return Ok(());

@@ -126,6 +126,7 @@ impl<'a> Builder<'a> {
             parallelism: self.parallelism(),
             monitor_seconds: self.monitor_seconds(),
             depends_on: self.dependencies(),
+            backup: self.description.backup,
             attachments: self.attachments,
             bundles: self.bundles,
         };

@@ -20,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use corediscover_catalog::schedule::application::UnitName;
 use corediscover_catalog::schedule::attachments::Attachments;
+use corediscover_catalog::volume_backups::Policy;
 use corediscover_scheduler::model::unit_data::Store;
 
 use self::builder::Builder;
@@ -71,6 +72,7 @@ pub struct Translated {
     pub parallelism: u32,
     pub monitor_seconds: u64,
     pub depends_on: BTreeMap<String, Condition>,
+    pub backup: Option<Policy>,
 }
 
 #[derive(Clone, Default)]

@@ -8,6 +8,7 @@ mod text;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use corediscover_catalog::schedule::application::without_replica_rules;
 use corediscover_catalog::schedule::application::{ANCHOR_PREFIX, Declaration, UnitName};
 use corediscover_catalog::schedule::cron::Cron;
 use corediscover_catalog::schedule::requirements::Requirements;
@@ -15,7 +16,7 @@ use corediscover_catalog::volume_backups::Policy;
 use corediscover_scheduler::model::unit_data::Store;
 
 pub use self::anchor::{anchor_name, anchor_text};
-pub use self::replica_rules::{ReplicaRules, without_replica_rules};
+pub use self::replica_rules::{ReplicaRules, with_backups};
 use super::exposure::Exposure;
 use super::image::Image;
 use super::local::Remembered;
@@ -91,6 +92,7 @@ pub struct Description {
     pub tags: BTreeMap<u16, BTreeSet<String>>,
     /// How long a replica that is being stopped may take to finish its requests.
     pub drain_seconds: u64,
+    /// It belongs to the [`ReplicaRules`], so [`Self::render`] leaves it out. Release 0.5 has stored it in the version.
     pub backup: Option<Policy>,
 }
 

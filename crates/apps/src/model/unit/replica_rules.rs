@@ -1,12 +1,13 @@
-//! The rules that depend on other services or on the machines. They are no part of a version, so they restart nothing.
+//! The rules that depend on other services or on the machines, and the settings of backups. They are no part of a version, so they restart nothing.
 
 use std::collections::BTreeSet;
 
-use corediscover_catalog::schedule::application::{Declaration, SECTION};
+use corediscover_catalog::schedule::application::{Declaration, RULES_HEADER, SECTION};
 use corediscover_catalog::schedule::requirements::HOSTNAME_KEY;
+use corediscover_catalog::volume_backups::Policy;
 
-/// Begins the rules that differ between the replicas of one version.
-const HEADER: &str = "\n# The rules of this replica.\n[X-Fleet]\n";
+/// Begins the last part of the rules.
+const BACKUPS_HEADER: &str = "# The backups of its data.\n";
 
 #[derive(Debug, Clone, Default)]
 pub struct ReplicaRules {
@@ -16,11 +17,12 @@ pub struct ReplicaRules {
     pub shares_data_with: BTreeSet<String>,
     /// The only machines that have the service's paths, devices and addresses. It is empty if all have them.
     pub nodes: BTreeSet<String>,
+    pub backup: Option<Policy>,
 }
 
 impl ReplicaRules {
     pub fn append_to(&self, text: &str) -> String {
-        let Self { conflicts, shares_data_with, nodes } = self;
+        let Self { conflicts, shares_data_with, nodes, backup } = self;
         let mut lines: Vec<String> =
             conflicts.iter().map(|pattern| format!("Conflicts={pattern}\n")).collect();
         lines.extend(nodes.iter().map(|node| format!("MachineMetadata=\"{HOSTNAME_KEY}={node}\"\n")));
@@ -28,10 +30,15 @@ impl ReplicaRules {
         lines.extend(
             shares_data_with.iter().map(|service| format!("{}={service}\n", Declaration::SHARES_DATA_WITH)),
         );
-        if lines.is_empty() { text.to_owned() } else { format!("{text}{HEADER}{}", lines.concat()) }
+        with_backups(&format!("{text}{RULES_HEADER}{}", lines.concat()), backup.as_ref())
     }
 }
 
-pub fn without_replica_rules(text: &str) -> &str {
-    text.split_once(HEADER).map_or(text, |(version, _)| version)
+/// Replaces the settings of backups in a unit's text, and keeps its other rules.
+pub fn with_backups(text: &str, policy: Option<&Policy>) -> String {
+    let rest = text.split_once(BACKUPS_HEADER).map_or(text, |(rest, _)| rest);
+    let rest = rest.strip_suffix(RULES_HEADER).unwrap_or(rest);
+    let Some(policy) = policy else { return rest.to_owned() };
+    let header = if rest.contains(RULES_HEADER) { "" } else { RULES_HEADER };
+    format!("{rest}{header}{BACKUPS_HEADER}[{SECTION}]\n{}\n", policy.lines().join("\n"))
 }

@@ -109,7 +109,6 @@ impl Description {
             lines.add(Declaration::TAG, tags.iter().map(|tag| format!("{port} {tag}")));
         }
         lines.add("Drain", Some(self.drain_seconds).filter(|seconds| *seconds > 0));
-        lines.0.extend(self.backup.iter().flat_map(Policy::lines));
         lines.add(SCHEDULE_KEY, &self.schedule);
         lines.switch(Declaration::STABLE, self.has_stable_addresses);
         lines.switch("Job", self.is_job);

@@ -27,9 +27,9 @@ pub fn list(
     for (name, set) in sets {
         let label = name.label();
         if set.declared.is_none() {
-            reporter
-                .console
-                .note(&format!("note: {label} gets no new backups, because no replica of it has x-backup"));
+            reporter.console.note(&format!(
+                "note: {label} gets no new backups, because it has no replica or has `x-backup: false`"
+            ));
         } else if set.backups().is_empty() {
             reporter.console.note(&format!("note: {label} has no backup yet"));
         }
@@ -75,8 +75,8 @@ pub fn delete(
     let report = remote.backups()?;
     let sets = select(&report, application, services)?;
     if let Some((name, _)) = sets.iter().find(|(_, set)| set.declared.is_some()) {
-        let advice = "remove x-backup and run `corediscover deploy`, or name only the services without it";
-        return Err(fault(format!("{} still has x-backup", name.label()), advice).context(UNCHANGED));
+        let advice = "give it `x-backup: false` and run `corediscover deploy`, or name only the services without backups";
+        return Err(fault(format!("{} still gets backups", name.label()), advice).context(UNCHANGED));
     }
     let names: Vec<String> = sets.iter().map(|(name, _)| name.to_string()).collect();
     let names = enumerate(names.iter());

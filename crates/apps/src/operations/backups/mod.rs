@@ -3,9 +3,10 @@
 pub(super) mod deployment;
 mod list;
 mod rebuild;
-mod restore;
+pub(super) mod replace;
+pub(super) mod restore;
 mod switch;
-mod take;
+pub(super) mod take;
 
 use anyhow::Context as _;
 use corediscover_catalog::volume_backups::{
@@ -15,6 +16,7 @@ use corediscover_host::hint::fault;
 
 pub use self::list::{delete, list, print_password};
 pub use self::rebuild::restore_lost;
+pub use self::replace::{AddMachine, ReplaceRequest, replace};
 pub use self::restore::{RestoreRequest, restore};
 pub use self::take::take;
 use super::remote::Remote;
@@ -27,7 +29,7 @@ fn refused(Refusal { reason, advice }: Refusal) -> anyhow::Error {
 }
 
 impl Remote<'_> {
-    fn backups(&self) -> anyhow::Result<Report> {
+    pub(super) fn backups(&self) -> anyhow::Result<Report> {
         self.get(PATH, &[])
     }
 
@@ -60,13 +62,13 @@ fn select<'a>(
             || units.any(|unit| unit.starts_with(&format!("app.{application}.{service}@")))
     };
     if own().next().is_none() {
-        let advice = "add `x-backup: true` to its services with data, and run `corediscover deploy`. To select another application, use -p";
+        let advice = "`corediscover deploy` turns them on for its services with data. To select another application, use -p";
         return Err(fault(format!("{application} has no backups"), advice));
     }
     if let Some(service) = services.iter().find(|service| !own().any(|set| includes(&set, service))) {
         let known: Vec<String> = own().map(|(name, _)| name.label().to_owned()).collect();
         return Err(fault(
-            format!("{application} has no service {service} with x-backup"),
+            format!("{application} has no service {service} with backups"),
             format!("these services have backups: {}", enumerate(known.iter())),
         ));
     }

@@ -51,8 +51,7 @@ pub fn restore_lost(
             timeout,
             ..RestoreRequest::default()
         };
-        let restorer =
-            Restorer { session: &session, remote, application: name.application(), request: &request };
+        let restorer = Restorer { remote, application: name.application(), request: &request };
         if let Err(error) = restorer.replace_data(Occasion::Rebuild, &mut Reporter { console, json: true }) {
             let command = format!("corediscover app -p {} restore {}", name.application(), name.arguments());
             let error = hint::advise(

@@ -1,6 +1,7 @@
 //! `app restore`.
 //!
 //! The backup is fetched and verified while the service keeps running. Only then does the service stop, for the time of a rename.
+//! The command has the application's lease from before the fetch, which replaces the staged copies of any other attempt.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,35 +9,35 @@ use std::time::Duration;
 use anyhow::Context as _;
 use corediscover_base::count::relative;
 use corediscover_base::size;
+use corediscover_catalog::schedule::cutovers::{Cutover, Restore};
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::rows::Presence;
 use corediscover_catalog::volume_backups::{Backup, Report, SetName};
-use corediscover_fleet::Machine;
-use corediscover_fleet::commands::session::Session;
 use corediscover_fleet::data::{Destination, Fetch, FetchEvent};
 use corediscover_host::console::{Console, EXIT_SUCCESS};
 use corediscover_host::hint::{self, WithHint as _, fault};
+use corediscover_scheduler::fleetctl::scheduled::is_online;
 use corediscover_scheduler::operations::cluster::find_node;
 use corediscover_volumes::fetch::Source;
 use corediscover_volumes::loader::Loader;
 use corediscover_volumes::model::DUMP_PART;
 
-use super::switch::Switch;
+use super::switch::{Switch, resumption};
 use super::{refused, select};
 use crate::model::backups::{Item, Moment, Restoration, RestoreOptions, choose, find_set, shown_time};
 use crate::model::pinning::Member;
 use crate::model::snapshot::Snapshot;
-use crate::operations::connection::not_connected;
+use crate::operations::connection::{Connection, Host};
 use crate::operations::driver::Driver;
 use crate::operations::process::DeferredSignal;
 use crate::operations::relocation::{check_target, moving_order};
 use crate::operations::remote::Remote;
 use crate::operations::ssh::connect;
 use crate::operations::stored_record::StoredRecord;
-use crate::operations::{Access, Reporter, UNCHANGED};
+use crate::operations::{Access, Reporter, UNCHANGED, cutover};
 
 /// A machine that has just fallen silent is declared dead within this time.
-const VERDICT_WAIT: Duration = Duration::from_secs(40);
+pub(super) const VERDICT_WAIT: Duration = Duration::from_secs(40);
 
 /// The command's help describes the arguments with the same names.
 #[derive(Debug, Clone, Default)]
@@ -49,6 +50,7 @@ pub struct RestoreRequest {
     pub restore_command: Option<String>,
     pub without_data: bool,
     pub is_confirmed: bool,
+    pub cancel: bool,
     pub timeout: Duration,
 }
 
@@ -58,12 +60,21 @@ pub fn restore(
     request: &RestoreRequest,
     reporter: &mut Reporter<'_>,
 ) -> anyhow::Result<u8> {
-    let session = connect(access, reporter.console)?;
-    let remote = &Remote::new(&session)?;
+    run(&connect(access, reporter.console)?, application, request, reporter)
+}
+
+pub(in crate::operations) fn run(
+    connection: &dyn Connection,
+    application: &str,
+    request: &RestoreRequest,
+    reporter: &mut Reporter<'_>,
+) -> anyhow::Result<u8> {
+    let remote = &Remote::new(connection)?;
     request.moment.check_past(remote.process.timestamp().as_second()).map_err(refused)?;
-    let restorer = Restorer { session: &session, remote, application, request };
+    let restorer = Restorer { remote, application, request };
     match &request.into {
         Some(directory) => restorer.fill_directory(directory.clone(), reporter),
+        None if request.cancel => restorer.cancel(reporter),
         None => restorer.replace_data(Occasion::Command, reporter),
     }
     .map(|()| EXIT_SUCCESS)
@@ -72,21 +83,29 @@ pub fn restore(
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Occasion {
     Command,
+    /// `fleet replace` waits for the services only when all of them have their data.
+    Replacement,
     /// The services may lack their images, files and dependencies, so nobody waits for their start.
     Rebuild,
 }
 
 pub(super) struct Restorer<'a> {
-    pub session: &'a Session<'a>,
     pub remote: &'a Remote<'a>,
     pub application: &'a str,
     pub request: &'a RestoreRequest,
 }
 
-fn describe(set: &SetName, backup: &Backup, report: &Report) -> String {
-    let (age, size) = (relative((backup.time - report.time).min(-1)), size::format(backup.bytes()));
+pub(super) fn describe(set: &SetName, backup: &Backup, report: &Report) -> String {
+    let (ago, size) = (|time: i64| relative((time - report.time).min(-1)), size::format(backup.bytes()));
     let Backup { id, time, revision, .. } = backup;
-    format!("{set}: backup {id} of {} UTC ({age}; revision {revision}, {size})", shown_time(*time))
+    let confirmed =
+        report.sets.get(set).map(|set| set.current_until(backup)).filter(|confirmed| confirmed != time);
+    let unchanged = confirmed.map_or_default(|time| format!(", still current {}", ago(time)));
+    format!(
+        "{set}: backup {id} of {} ({}{unchanged}; revision {revision}, {size})",
+        shown_time(*time),
+        ago(*time)
+    )
 }
 
 fn check_interruption(signal: &dyn DeferredSignal) -> anyhow::Result<()> {
@@ -117,10 +136,6 @@ impl Restorer<'_> {
         result
     }
 
-    fn machine(&self, overview: &Overview, node: &str) -> anyhow::Result<&Machine> {
-        self.session.machine(overview, node).ok_or_else(|| not_connected(node))
-    }
-
     fn chosen_node(&self, overview: &Overview) -> anyhow::Result<Option<String>> {
         self.request.host.as_ref().map(|host| find_node(&self.remote.cluster, overview, host)).transpose()
     }
@@ -134,11 +149,11 @@ impl Restorer<'_> {
 
     fn fetch(
         &self,
-        machine: &Machine,
+        machine: &dyn Host,
         (set, backup): (&SetName, &Backup),
         destination: Destination,
         loader: Option<Loader>,
-        signal: &dyn DeferredSignal,
+        may_continue: &mut dyn FnMut() -> anyhow::Result<()>,
         console: &mut dyn Console,
     ) -> anyhow::Result<()> {
         let source =
@@ -158,7 +173,7 @@ impl Restorer<'_> {
                     warnings.push(format!("another copy was used instead of the one on {reason}"));
                 }
             }
-            check_interruption(signal)
+            may_continue()
         });
         drop(bar);
         warnings.dedup();
@@ -166,7 +181,7 @@ impl Restorer<'_> {
             console.note(&format!("warning: {warning}"));
         }
         // The error of an interruption would otherwise read like a lost connection.
-        check_interruption(signal).and(result)
+        may_continue().and(result)
     }
 
     /// Returns `None` if the service has been removed.
@@ -199,40 +214,91 @@ impl Restorer<'_> {
         self.check_restore_command(backup)?;
         reporter.console.note(&format!("fetching {}", describe(name, backup, &report)));
         let line = format!("The backup {} is in {} on {node}.", backup.id, directory.display());
-        let (machine, loader) = (self.machine(&overview, &node)?, self.loader()?);
+        let (machine, loader) = (self.remote.machine(&overview, &node)?, self.loader()?);
         self.with_deferred_signals(reporter, |signal, reporter| {
             let destination = Destination::Directory(directory);
-            self.fetch(machine, (name, backup), destination, loader, signal, reporter.console)
+            self.fetch(
+                machine,
+                (name, backup),
+                destination,
+                loader,
+                &mut || check_interruption(signal),
+                reporter.console,
+            )
         })?;
         reporter.line(&line);
         Ok(())
     }
 
     pub(super) fn replace_data(&self, occasion: Occasion, reporter: &mut Reporter<'_>) -> anyhow::Result<()> {
-        let remote = self.remote;
+        let stored =
+            StoredRecord::read_idle(self.remote, self.application, reporter.console).context(UNCHANGED)?;
         let (plan, snapshot) = self.prepare(occasion, reporter).context(UNCHANGED)?;
+        self.execute(stored, &plan, &snapshot, occasion, reporter)
+    }
+
+    /// `snapshot` is the state for which the plan was made.
+    pub(super) fn execute(
+        &self,
+        mut stored: StoredRecord,
+        plan: &Restoration,
+        snapshot: &Snapshot,
+        occasion: Occasion,
+        reporter: &mut Reporter<'_>,
+    ) -> anyhow::Result<()> {
+        let remote = self.remote;
         let (machine, id) =
-            (self.machine(&snapshot.overview, &plan.to)?, format!("{:016x}", rand::random::<u64>()));
+            (remote.machine(&snapshot.overview, &plan.to)?, &format!("{:032x}", remote.process.random()));
         self.with_deferred_signals(reporter, |signal, reporter| {
-            let fetched = plan.items.iter().try_for_each(|Item { set, backup, stores, image }| {
-                let destination = Destination::Staging { id: id.clone(), stores: stores.clone() };
-                // The other sets belong to services that only stay together with the named one.
-                let script = self.request.restore_command.clone().filter(|_| *set == plan.items[0].set);
-                let loader = Loader { image: image.clone(), script };
-                self.fetch(machine, (set, backup), destination, Some(loader), signal, reporter.console)
-            });
-            let stored =
-                fetched.and_then(|()| StoredRecord::read_idle(remote, self.application, reporter.console));
-            let mut stored =
-                stored.inspect_err(|_| drop(machine.discard(&plan.stores()))).context(UNCHANGED)?;
             stored.locked(remote, |stored| {
+                let fetched = plan.items.iter().try_for_each(|Item { set, backup, stores, image }| {
+                    let destination = Destination::Staging { id: id.clone(), stores: stores.clone() };
+                    // The other sets belong to services that only stay together with the named one.
+                    let script = self.request.restore_command.clone().filter(|_| *set == plan.items[0].set);
+                    let loader = Some(Loader { image: image.clone(), script });
+                    let may_continue = &mut || check_interruption(signal).and_then(|()| stored.renew(remote));
+                    self.fetch(machine, (set, backup), destination, loader, may_continue, reporter.console)
+                });
                 let driver = Driver { remote, stored, interruption: signal, reporter };
-                Switch { restorer: self, plan: &plan, planned: &snapshot, machine, id: &id, occasion, driver }
-                    .run()
+                let mut switch =
+                    Switch { restorer: self, plan, planned: snapshot, machine, id, occasion, driver };
+                fetched.inspect_err(|_| switch.discard()).context(UNCHANGED)?;
+                switch.run()
             })
         })?;
         let names: Vec<&str> = plan.items.iter().map(|item| item.set.as_str()).collect();
         reporter.line(&format!("Restored {} on {}.", names.join(", "), plan.to));
+        Ok(())
+    }
+
+    /// The unfinished restore of this replica. That of another one is an error.
+    pub(super) fn unfinished<'b>(&self, overview: &'b Overview) -> anyhow::Result<Option<&'b Restore>> {
+        let found = overview.cutovers.get(self.application).and_then(Cutover::restore);
+        let own =
+            found.filter(|row| (&row.service, row.index) == (&self.request.service, self.request.index));
+        if own.is_none() {
+            cutover::refuse_during_restore(self.application, overview)?;
+        }
+        Ok(own)
+    }
+
+    fn cancel(&self, reporter: &mut Reporter<'_>) -> anyhow::Result<()> {
+        let Self { remote, application, request } = *self;
+        let mut stored = StoredRecord::read_idle(remote, application, reporter.console)?;
+        let overview = remote.cluster.overview()?;
+        let row = self.unfinished(&overview)?.ok_or_else(|| {
+            fault(
+                format!("{} has no unfinished restore", request.service),
+                "`corediscover app start` starts a stopped service",
+            )
+        })?;
+        let changes =
+            cutover::removal(application, &overview).into_iter().chain(resumption(&row.running, &overview));
+        stored.locked(remote, |_| remote.cluster.change(changes.collect()))?;
+        reporter.line(&format!(
+            "The restore is cancelled. {} starts on the data that its machine has, which may already be that of the backup.",
+            request.service
+        ));
         Ok(())
     }
 
@@ -268,11 +334,23 @@ impl Restorer<'_> {
             fault(format!("{service} has no replica with the number {index}"), advice)
         })?;
         let named = Member { unit: snapshot.files[&name.unit()].clone(), description: description.clone() };
-        let options = RestoreOptions {
+        let mut options = RestoreOptions {
             node: self.chosen_node(&snapshot.overview)?,
             moment: self.request.moment.clone(),
             without_data: self.request.without_data,
+            ..RestoreOptions::default()
         };
+        // The newest backup may by now be one of the data that the operator wants to replace.
+        if let Some(row) = self.unfinished(&snapshot.overview)?.filter(|_| occasion == Occasion::Command) {
+            reporter
+                .console
+                .note(&format!("note: this completes the restore of {service} that was interrupted"));
+            if options.moment == Moment::Newest {
+                options.moments.extend(RestoreOptions::moments_of(row));
+            }
+            options.node =
+                options.node.or(Some(row.to.clone()).filter(|node| is_online(&snapshot.overview, node)));
+        }
         let report = remote.backups()?;
         let plan = Restoration::plan(&snapshot, &report, &named, moving_order(&snapshot, &name), &options)
             .map_err(refused)?;
@@ -284,7 +362,7 @@ impl Restorer<'_> {
         for Item { set, backup, .. } in &plan.items {
             reporter.console.note(&format!("restoring {} on {}", describe(set, backup, &report), plan.to));
         }
-        for parent in self.machine(&snapshot.overview, &plan.to)?.missing_parents(&plan.stores())? {
+        for parent in remote.machine(&snapshot.overview, &plan.to)?.missing_parents(&plan.stores())? {
             reporter.console.note(&format!(
                 "warning: {} does not exist on {}, so the restore creates it as an ordinary directory. If the data belongs on \
                  a separate disk, mount that disk first, because mounting it later would hide the data",

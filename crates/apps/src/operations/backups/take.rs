@@ -1,9 +1,10 @@
 //! `app backup`, which asks for backups and waits for them.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use corediscover_catalog::schedule::overview::Overview;
-use corediscover_catalog::volume_backups::{Backup, DeclaredSet, Report, SetChange, UNIT};
+use corediscover_catalog::volume_backups::{Backup, BackupSet, DeclaredSet, SetChange, UNIT};
 use corediscover_host::console::{EXIT_FAILED, EXIT_SUCCESS};
 use corediscover_host::hint::{self, fault};
 use corediscover_scheduler::fleetctl::scheduled::is_online;
@@ -27,19 +28,18 @@ pub fn take(
 ) -> anyhow::Result<u8> {
     let session = connect(access, reporter.console)?;
     let remote = Remote::new(&session)?;
-    let mut report = remote.backups()?;
+    let report = remote.backups()?;
     let selected = select(&report, application, services)?;
     let sets: Vec<DeclaredSet> = selected.iter().filter_map(|(_, set)| set.declared.clone()).collect();
     if let Some((name, _)) =
         selected.iter().find(|(_, set)| set.declared.is_none() && (sets.is_empty() || !services.is_empty()))
     {
-        let advice = "add `x-backup: true` to the service, and run `corediscover deploy`";
-        return Err(fault(format!("no replica of {} has x-backup", name.label()), advice));
+        let advice = "remove any `x-backup: false` from the service, and run `corediscover deploy`";
+        return Err(fault(format!("no replica of {} gets backups", name.label()), advice));
     }
     let (mut taken, mut code) = (Vec::new(), EXIT_SUCCESS);
-    for set in &sets {
-        reporter.console.note(&format!("backing up {}", set.name.label()));
-        match take_one(&remote, set, &mut report) {
+    for (set, result) in sets.iter().zip(take_all(&remote, &sets, reporter)) {
+        match result {
             Ok(backup) => taken.push((&set.name, backup)),
             Err(error) => {
                 reporter.console.note(&hint::report(
@@ -49,30 +49,48 @@ pub fn take(
             }
         }
     }
+    let report = remote.backups()?;
     let listing = Listing::new(&report, taken.iter().map(|(name, backup)| (*name, backup)));
     reporter.result(&listing, &if taken.is_empty() { String::new() } else { listing.text() })?;
     warn_about_single_machine(&remote, &report, reporter).map(|()| code)
 }
 
-fn take_one(remote: &Remote<'_>, set: &DeclaredSet, report: &mut Report) -> anyhow::Result<Backup> {
+/// All sets are requested first, so that those on one machine are captured at one instant.
+pub(super) fn take_all(
+    remote: &Remote<'_>,
+    sets: &[DeclaredSet],
+    reporter: &mut Reporter<'_>,
+) -> Vec<anyhow::Result<Backup>> {
+    let request = |set: &DeclaredSet| {
+        reporter.console.note(&format!("backing up {}", set.name.label()));
+        let mut waiter = Waiter { remote, set, last_activity: remote.process.now() };
+        // The machine creates the set's row shortly after the deployment.
+        while !remote.change_backups(&set.name, SetChange::Request)? {
+            waiter.pause(false)?;
+        }
+        row(remote, set)
+    };
+    let requested: Vec<_> = sets.iter().map(request).collect();
+    sets.iter().zip(requested).map(|(set, requested)| wait_for(remote, set, &*requested?)).collect()
+}
+
+fn row(remote: &Remote<'_>, set: &DeclaredSet) -> anyhow::Result<Arc<BackupSet>> {
+    Ok(remote.backups()?.sets.remove(&set.name).and_then(|set| set.stored).unwrap_or_default())
+}
+
+/// `requested` is the set's row after the request.
+fn wait_for(remote: &Remote<'_>, set: &DeclaredSet, requested: &BackupSet) -> anyhow::Result<Backup> {
     let mut waiter = Waiter { remote, set, last_activity: remote.process.now() };
-    // The machine creates the set's row shortly after the deployment.
-    while !remote.change_backups(&set.name, SetChange::Request)? {
-        waiter.pause(false)?;
-    }
-    let row =
-        |report: &Report| report.sets.get(&set.name).and_then(|set| set.stored.clone()).unwrap_or_default();
-    let requested = row(&remote.backups()?);
     loop {
-        *report = remote.backups()?;
-        let now = row(report);
+        let now = row(remote, set)?;
         if now.epoch != requested.epoch {
             return Err(fault("the service has been restored meanwhile", "repeat the command"));
         }
         if let Some(attempt) =
             now.last_attempt.as_ref().filter(|attempt| attempt.requests >= requested.requests)
         {
-            let backup = now.backups.last().filter(|backup| backup.time >= attempt.time).cloned();
+            let backup =
+                now.backups.last().filter(|backup| now.current_until(backup) >= attempt.time).cloned();
             return match (&attempt.error, backup) {
                 (None, Some(backup)) => check_places(remote, backup, &now.node),
                 (None, None) => Err(fault(

@@ -127,7 +127,7 @@ pub(super) fn deploy(
     let mut translator = Translator::new(source, options);
     let prepared = prepare(connection, builder, &mut translator, options, reporter);
     translator.print_notes(reporter);
-    let Prepared { mut stored, checked } = prepared.context(UNCHANGED)?;
+    let Prepared { mut stored, mut checked } = prepared.context(UNCHANGED)?;
     // Without changes, the command is meant to make the application healthy.
     if let Some(problem) = checked.plan.unavailable.values().next().filter(|_| checked.plan.changes_nothing())
     {
@@ -141,7 +141,8 @@ pub(super) fn deploy(
     checked.check_reach(&remote).context(UNCHANGED)?;
     note_neighbours_and_upgrades(&checked, reporter);
     checked.warn(&remote, reporter);
-    backups::deployment::check(&remote, &checked, reporter).context(UNCHANGED)?;
+    checked.unproven = backups::deployment::check(&remote, &checked, reporter).context(UNCHANGED)?;
+    checked.compare(&remote, &stored.record);
     if options.dry_run {
         return print_plan(checked.application(), &checked.summary(&remote), reporter);
     }
@@ -154,6 +155,7 @@ pub(super) fn deploy(
     bundles::send(&remote, &checked.request.target, &checked.snapshot, &translator.bundles, reporter)
         .context(UNCHANGED)?;
     backups::deployment::start_service(&remote, &checked, reporter).context(UNCHANGED)?;
+    reporter.line(&checked.summary(&remote).text());
     checked.apply(&remote, &mut stored, &translator.sealer, reporter)
 }
 

@@ -145,6 +145,11 @@ impl<'a> Translator<'a> {
                 without_data: self.options.without_data.clone(),
                 first_contents: translation.first_contents,
                 volumes: translation.volumes,
+                failure_actions: (self.project.services.iter())
+                    .filter_map(|(name, service)| {
+                        Some((name.clone(), service.deploy.update_config.failure_action?))
+                    })
+                    .collect(),
             },
             contents,
             adoption: self.adoption.clone().map(|adoption| Takeover::new(adoption, &self.project)),

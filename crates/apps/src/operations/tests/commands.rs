@@ -78,9 +78,10 @@ fn failed_job_keeps_its_dependents_from_being_updated() {
 }
 
 #[test]
-fn failed_update_does_not_downgrade_a_database_that_has_run() {
-    let cluster = cluster_after(&[FIRST]);
-    let run = cluster.run(&Shop { db: "db:2", ..BROKEN }.deploy());
+fn failed_update_does_not_downgrade_a_database_without_backups() {
+    let cluster = TestCluster::new();
+    cluster.run(&FIRST.deploy_without_backups()).assert_success();
+    let run = cluster.run(&Shop { db: "db:2", ..BROKEN }.deploy_without_backups());
     run.assert_failure().assert_prints("the new version of db stays");
     Shop { db: "db:2", ..FIRST }.assert_runs_on(&cluster);
 }
@@ -161,6 +162,6 @@ fn removal_with_volumes_leaves_nothing() {
     cluster.run(&Command::RemoveWithVolumes).assert_success();
     std::assert_matches!(cluster.containers()[..], []);
     std::assert_matches!(cluster.volumes()[..], []);
-    assert!(cluster.overview().units.is_empty());
+    assert_eq!(Vec::from_iter(cluster.overview().units.into_keys()), ["app-backups.service"]);
     cluster.run(&Command::Remove).assert_failure().assert_prints("the cluster has no application shop");
 }

@@ -261,8 +261,9 @@ fn hints_for_an_outdated_copy_name_the_machine_with_the_current_data() {
 }
 
 #[test]
-fn alarm_for_a_lost_machine_offers_the_move_that_starts_the_service_elsewhere() {
-    let cluster = cluster_after(&[FIRST]);
+fn alarm_for_a_lost_machine_offers_the_move_that_starts_a_service_without_backups_elsewhere() {
+    let cluster = TestCluster::new();
+    cluster.run(&FIRST.deploy_without_backups()).assert_success();
     let (home, target) = (cluster.home("db").unwrap(), other_node(&cluster));
     cluster.power_off(home);
     cluster.wait(Duration::from_mins(10));

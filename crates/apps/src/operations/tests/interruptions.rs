@@ -49,15 +49,19 @@ fn faults(steps: &[Step]) -> Vec<Fault> {
 }
 
 /// Runs the command on a copy of `start` for each fault, and calls `recover` with the cluster that it leaves.
-fn interrupt_at_every_step(start: &TestCluster, command: &Command, recover: impl Fn(&TestCluster)) {
-    let uninterrupted = start.fork().run(command);
+pub(super) fn interrupt_at_every_step(
+    start: &TestCluster,
+    command: &Command,
+    recover: impl Fn(&TestCluster),
+) {
+    let uninterrupted = Terminal::new(&start.fork()).answering(true).run(command);
     let steps = uninterrupted.steps;
     let mut seen = Vec::new();
     for fault in faults(&steps) {
         let cluster = start.fork();
         let mut output = String::new();
         let result = catch_unwind(AssertUnwindSafe(|| {
-            let run = Terminal::new(&cluster).with_fault(fault).run(command);
+            let run = Terminal::new(&cluster).answering(true).with_fault(fault).run(command);
             output = run.output;
             assert_eq!(run.steps[..=fault.step], steps[..=fault.step], "the run must be reproducible");
             assert!(fault.kind != FaultKind::CtrlC || run.status.is_none(), "the signal was ignored");
@@ -189,7 +193,8 @@ fn ctrl_c_keeps_a_removal_from_deleting_the_data() {
 
 #[test]
 fn repeated_failing_update_admits_that_the_new_database_stays() {
-    let (cluster, broken) = (cluster_after(&[FIRST]), Shop { db: "db:2", ..BROKEN }.deploy());
+    let (cluster, broken) = (TestCluster::new(), Shop { db: "db:2", ..BROKEN }.deploy_without_backups());
+    cluster.run(&FIRST.deploy_without_backups()).assert_success();
     let steps = cluster.fork().run(&broken).steps;
     let runs_job = |step: &Step| matches!(step, Step::Write(request) if request.contains("migrate@job-"));
     let fault = Fault { step: steps.iter().position(runs_job).unwrap(), kind: FaultKind::Kill };

@@ -1,5 +1,6 @@
 //! Runs the operations against a cluster in memory, which [`simulation`] describes.
 
+mod backups;
 mod commands;
 mod containers;
 mod data;
@@ -30,6 +31,12 @@ const BROKEN: Shop = Shop { web: "web:crashes", migrate: "migrate:2", ..FIRST };
 impl Shop {
     fn deploy(self) -> Command {
         Command::Deploy(self.services())
+    }
+
+    fn deploy_without_backups(self) -> Command {
+        let mut services = self.services();
+        services["db"]["x-backup"] = false.into();
+        Command::Deploy(services)
     }
 
     fn services(self) -> Value {

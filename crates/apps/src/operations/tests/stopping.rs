@@ -113,7 +113,7 @@ fn stopped_database_moves_with_its_data_and_stays_stopped() {
 fn stopped_application_can_be_removed() {
     let cluster = stopped(&[FIRST]);
     cluster.run(&Command::RemoveWithVolumes).assert_success();
-    assert!(cluster.overview().units.is_empty() && cluster.volumes().is_empty());
+    assert!(cluster.overview().units.keys().eq(["app-backups.service"]) && cluster.volumes().is_empty());
 }
 
 #[test]

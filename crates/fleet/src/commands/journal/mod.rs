@@ -4,7 +4,7 @@ mod merged;
 mod reader;
 mod session;
 mod single;
-mod zones;
+pub mod zones;
 
 use corediscover_base::unit_name::{self, is_template};
 use corediscover_host::console::{Console, Usage};

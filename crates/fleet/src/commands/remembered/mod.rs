@@ -198,7 +198,7 @@ fn warn(error: &anyhow::Error, output: &mut dyn Console) {
 }
 
 /// Forgets a machine that has left its cluster.
-pub(super) fn forget(machine_id: &str, output: &mut dyn Console) {
+pub fn forget(machine_id: &str, output: &mut dyn Console) {
     let remove = |clusters: &mut Clusters| {
         clusters.clusters.retain(|_, entry| {
             entry.departed.extend(entry.nodes.remove(machine_id).zip(entry.machines.remove(machine_id)));

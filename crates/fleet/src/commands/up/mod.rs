@@ -86,6 +86,36 @@ pub struct Options {
     pub wait: Duration,
 }
 
+impl Options {
+    /// The options without any flag, with which new machines get the settings of the members among `hosts`.
+    pub fn adding(hosts: Vec<String>, wait: Duration) -> Self {
+        Self {
+            hosts,
+            settings: RequestedSettings::default(),
+            binary: Vec::new(),
+            proxy: false,
+            apps: false,
+            advertise: Vec::new(),
+            install_packages: Consent::Ask,
+            open_ports: Consent::Ask,
+            encrypt: false,
+            no_encrypt: false,
+            key: None,
+            wan: Wan::default(),
+            secure: false,
+            scheduler: false,
+            network: NetworkOptions::default(),
+            acme: SettingsChange::default(),
+            restore: None,
+            decrypt_with: Vec::new(),
+            // It is called only with `restore`.
+            restore_volumes: |_, _, _| Ok(()),
+            no_snapshot: false,
+            wait,
+        }
+    }
+}
+
 pub fn run(machines: &MachineOptions, mut options: Options, output: &mut dyn Console) -> anyhow::Result<u8> {
     let wait = options.wait;
     let binaries = Binaries::read(&options.binary)?;

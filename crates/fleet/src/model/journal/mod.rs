@@ -2,5 +2,5 @@
 
 pub(crate) mod entries;
 pub(crate) mod filters;
-pub(crate) mod since;
+pub mod since;
 pub(crate) mod tail;

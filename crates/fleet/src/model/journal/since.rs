@@ -1,24 +1,12 @@
 //! Converts the times of systemd.time(7) to an instant, so that the machines' time zones do not matter.
 
+use corediscover_base::duration;
 use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, ZonedDateTime};
 
-/// systemd's units of time, with their lengths in seconds.
-const UNITS: [(&str, f64); 9] = [
-    ("us usec", 1e-6),
-    ("ms msec", 1e-3),
-    ("s sec second seconds", 1.0),
-    ("m min minute minutes", 60.0),
-    ("h hr hour hours", 3600.0),
-    ("d day days", 86_400.0),
-    ("w week weeks", 604_800.0),
-    ("M month months", 2_629_800.0),
-    ("y year years", 31_557_600.0),
-];
-
 /// Parses a time. One without a zone is in the zone of `now`, and a span without a sign is in the past.
-pub(crate) fn parse(
+pub fn parse(
     text: &str,
     now: &ZonedDateTime,
     find_zone: impl Fn(&str) -> Option<TimeZone>,
@@ -45,19 +33,9 @@ pub(crate) fn flag(instant: Timestamp) -> String {
     format!("--since=@{}.{:06}", instant.as_second(), instant.subsec_microsecond())
 }
 
-fn span(mut text: &str) -> Option<SignedDuration> {
-    let mut seconds = 0.0;
-    loop {
-        let (number, rest) = text.split_at(text.find(|next: char| !next.is_ascii_digit() && next != '.')?);
-        let rest = rest.trim_start();
-        let (unit, rest) = rest.split_at(rest.find(|next: char| !next.is_alphabetic()).unwrap_or(rest.len()));
-        let (_, length) = UNITS.iter().find(|(names, _)| names.split(' ').any(|name| name == unit))?;
-        seconds += number.parse::<f64>().ok()? * length;
-        text = rest.trim_start();
-        if text.is_empty() {
-            return SignedDuration::try_from_secs_f64(seconds).ok();
-        }
-    }
+fn span(text: &str) -> Option<SignedDuration> {
+    // A bare 0 is no span here.
+    duration::parse_typed(text).ok().filter(|_| text.ends_with(char::is_alphabetic))?.try_into().ok()
 }
 
 fn absolute(text: &str, now: &ZonedDateTime) -> Option<Timestamp> {

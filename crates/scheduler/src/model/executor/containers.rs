@@ -14,6 +14,8 @@ use super::{Entry, Executor, Observed};
 use crate::model::run_status::{Check, ExitCause, Obstacle, Run, RunStatus};
 
 const CANNOT_START: &str = "its container cannot be started";
+const STAYS_STOPPED: &str =
+    "it was stopped through Docker, and waits for `docker start` or `corediscover app restart`";
 
 /// The declarations of a unit whose container lasts as long as its version.
 #[derive(Debug, Clone, Copy)]
@@ -56,6 +58,10 @@ impl Entry {
             && observed.sub == "running"
     }
 
+    pub(super) fn has_changed_files(&self) -> bool {
+        self.reading.status.has_changed_files
+    }
+
     pub(super) fn is_restart_due(&self) -> bool {
         self.lasting.is_some_and(|lasting| lasting.restarts_unhealthy)
             && self.reading.status.is_hung(self.reading.time)
@@ -94,6 +100,7 @@ impl Entry {
             _ if status.obstacle == Some(Obstacle::DockerDown) => {
                 (Health::Pending, "Docker does not respond")
             }
+            _ if status.obstacle == Some(Obstacle::Stopped) => (Health::Failed, STAYS_STOPPED),
             // This replaces the cause of an earlier crash, so that the log is read again.
             _ if status.cannot_start() => (Health::Failed, CANNOT_START),
             _ if self.is_restart_due() => (Health::Failed, RESTART_DUE),

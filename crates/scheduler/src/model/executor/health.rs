@@ -165,6 +165,7 @@ impl Entry {
             health,
             detail,
             services: services.iter().map(|service| service.name.clone()).collect(),
+            has_changed_files: self.has_changed_files(),
         };
         if let Some(failure) = self.runs.failure.as_ref().filter(|_| self.stage.is_none()) {
             // These fields would change with every attempt to start the unit.

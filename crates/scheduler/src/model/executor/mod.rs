@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use corediscover_base::unit_file::{hash, resolve_specifiers, unit_options, words};
 use corediscover_base::unit_name::is_template;
+use corediscover_catalog::schedule::application::is_same_version;
 pub use corediscover_catalog::schedule::images::{Image, detaches, images};
 use corediscover_catalog::schedule::inventory::FailedPull;
 use corediscover_catalog::schedule::messages::Assignment;
@@ -194,10 +195,20 @@ impl Entry {
     /// Whether the unit has to stop before `next` applies.
     fn must_stop_for(&self, next: &Assignment) -> bool {
         let current = &self.installed.assignment;
-        current.unit.text != next.unit.text
+        !is_same_version(&next.unit.name, &current.unit.text, &next.unit.text)
             || current.restarts != next.restarts
             || current.desired > next.desired
             || ((self.rules.exclusive || self.is_restart_due()) && current.token != next.token)
+    }
+
+    /// Applies an assignment for which the unit need not stop. It may have other rules for the replica.
+    fn continue_with(&mut self, next: &Assignment) {
+        let (name, text) = (&next.unit.name, &next.unit.text);
+        if self.installed.assignment.unit.text != *text {
+            self.rules = Requirements::read(name, text).unwrap_or_default();
+            (self.hash, self.writer) = (hash(text), Writer::of(name, text));
+        }
+        self.installed.assignment = next.clone();
     }
 
     /// Advances the stages of stopping. Returns whether the last one is over.
@@ -342,7 +353,7 @@ impl Executor {
                     self.shortages.remove(name);
                 }
                 if entry.stage.is_none() && !entry.must_stop_for(next) {
-                    entry.installed.assignment = next.clone();
+                    entry.continue_with(next);
                     return true;
                 }
                 // The pull comes second, because it may need an attached login.

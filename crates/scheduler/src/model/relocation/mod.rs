@@ -6,7 +6,7 @@ mod shared_data;
 use std::collections::{BTreeMap, BTreeSet};
 
 use corediscover_base::shell::quote;
-use corediscover_catalog::schedule::overview::{CopyView, Overview};
+use corediscover_catalog::schedule::overview::{CopyView, Overview, UnitView};
 use corediscover_catalog::schedule::requirements::Requirements;
 use corediscover_catalog::schedule::rows::{Phase, Role, SignedUnit};
 use corediscover_catalog::schedule::transfers::Transfer;
@@ -177,6 +177,14 @@ impl Layout {
                 "`corediscover fleet list-unit-files` shows the units and their machines. A global unit cannot move",
             );
         };
+        if self.overview.units.get(name).is_some_and(UnitView::has_changed_files) {
+            return refuse(
+                format!(
+                    "{name} has changed a file that was sent with it, and a move would not copy that file"
+                ),
+                "run `corediscover deploy`, which can make the file data",
+            );
+        }
         let mut plan = MovePlan { name: name.to_owned(), ..MovePlan::default() };
         if let Some((id, transfer)) = transfer_of(&self.overview, name) {
             (plan.continues, plan.transfer) = (Some(id.clone()), transfer.clone());

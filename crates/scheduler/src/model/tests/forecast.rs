@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use corediscover_catalog::schedule::change::Change;
 use corediscover_catalog::schedule::rows::{Drain, Phase, SignedUnit};
 
 use super::Cluster;
@@ -64,23 +65,23 @@ fn new_rules_that_separate_units_from_their_data_are_reported() {
     cluster.start("log", &format!("MachineOf=db.service\n{DATA}"));
     cluster.start("web", "MachineOf=db.service");
     let files = files_of(&cluster);
-    let stranded = |rules: &str| {
+    let harmed = |rules: &str| {
         let next = super::unit("db", &format!("{rules}\n{DATA}"), u64::MAX);
         let forecast =
             Forecast::of_deployment(&cluster.table().overview(), &files, &[&*next], Phase::Inactive);
-        Vec::from_iter(forecast.stranded.into_values())
+        Vec::from_iter(forecast.stranded.into_values().chain(forecast.unplaced.into_keys()))
     };
-    let (db, log) =
-        ("db.service keeps data on b (/var/lib/db)", "log.service keeps data on b (/var/lib/log)");
-    assert_eq!(stranded("MachineMetadata=hostname=a"), [db, log]);
-    assert_eq!(stranded("MachineMetadata=hostname=a\nPinned=false"), [log]);
-    std::assert_matches!(stranded("")[..], []);
+    // Only `log` is pinned, because `db` names its machine. The others cannot leave without it.
+    let all = ["db.service keeps data on b (/var/lib/db)", "db.service", "log.service", "web.service"];
+    assert_eq!(harmed("MachineMetadata=hostname=a"), all);
+    assert_eq!(harmed("MachineMetadata=hostname=a\nPinned=false"), all[1..]);
+    std::assert_matches!(harmed("")[..], []);
 }
 
 #[test]
 fn data_of_a_unit_that_must_make_room_is_reported() {
-    let mut cluster = Cluster::of(&["a", "b"]);
-    cluster.start("db", "[Service]\nStateDirectory=db");
+    let mut cluster = Cluster::of(&["a hostname=a", "b hostname=a"]);
+    cluster.start("db", "MachineMetadata=hostname=a\n[Service]\nStateDirectory=db");
     cluster.start("web", "MachineOf=db.service");
     let files = files_of(&cluster);
     for (name, rules, desired, moves_db) in [
@@ -96,23 +97,35 @@ fn data_of_a_unit_that_must_make_room_is_reported() {
     }
 }
 
+#[test]
+fn unit_with_a_local_volume_waits_for_its_machine_until_it_is_unpinned() {
+    let mut cluster = Cluster::of(&["a"]);
+    cluster.start("db", "[Service]\nExecStartPre=docker run -v db:/data db");
+    cluster.start("cache", "Pinned=false\n[Service]\nExecStartPre=docker run -v cache:/data cache");
+    cluster.join("b");
+    cluster.kill("a");
+    assert!(!cluster.nodes("db").contains('b') && cluster.nodes("cache").contains('b'));
+    cluster.change(Change::Unpin { name: "db.service".to_owned(), to: None });
+    assert!(cluster.nodes("db").contains('b'));
+}
+
 fn move_pin(cluster: &Cluster) -> Forecast {
     Forecast::of_unpinning(&cluster.table().overview(), &files_of(cluster), "db.service", Some("a")).unwrap()
 }
 
 #[test]
-fn moving_a_pin_reports_the_followers_that_lose_their_data_or_their_machine() {
+fn moving_a_pin_reports_the_followers_that_lose_their_machine() {
     let mut cluster = Cluster::with_pinned_unit();
     cluster.start("web", "MachineOf=db.service");
     assert_eq!(move_pin(&cluster), Forecast::default());
     cluster.start("log", "MachineOf=web.service\n[Service]\nStateDirectory=log");
     cluster.start("backup", "MachineOf=db.service\nPinned=true");
     let forecast = move_pin(&cluster);
+    assert_eq!(forecast.stranded, BTreeMap::new());
     assert_eq!(
-        forecast.stranded.values().collect::<Vec<_>>(),
-        ["log.service keeps data on b (/var/lib/log)"]
+        forecast.unplaced.keys().collect::<Vec<_>>(),
+        ["backup.service", "log.service", "web.service"]
     );
-    assert_eq!(forecast.unplaced.keys().collect::<Vec<_>>(), ["backup.service"]);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use corediscover_fleet::commands::scheduled::MoveRequest;
-use corediscover_host::console::Console;
+use corediscover_host::console::{Console, EXIT_SUCCESS};
 use corediscover_scheduler::model::relocation::NamedData;
 use corediscover_scheduler::operations::relocation::Mover;
 use serde_json::{Value, json};
@@ -12,8 +12,10 @@ use serde_json::{Value, json};
 use super::connection::{MemoryConnection, NoImages};
 use super::moves::MemoryHosts;
 use super::terminal::Terminal;
+use crate::model::backups::Moment;
 use crate::model::compose::Project;
 use crate::operations::Reporter;
+use crate::operations::backups::{ReplaceRequest, RestoreRequest, replace, restore};
 use crate::operations::connection::Connection as _;
 use crate::operations::control::Controller;
 use crate::operations::deploy::{Options, Source, deploy};
@@ -37,7 +39,20 @@ pub(crate) enum Command {
         services: Value,
         service: &'static str,
     },
+    /// With `--yes`.
     Rollback(Option<u64>),
+    UnconfirmedRollback,
+    Restore {
+        service: &'static str,
+        moment: Moment,
+    },
+    CancelRestore {
+        service: &'static str,
+    },
+    /// `fleet replace`, without the removal of the machine.
+    Replace {
+        node: &'static str,
+    },
     Scale {
         service: &'static str,
         replicas: u32,
@@ -82,7 +97,22 @@ impl Command {
                 Options { services: [service.to_owned()].into(), ..options() },
                 reporter,
             ),
-            Self::Rollback(number) => controller.rollback(number, reporter),
+            Self::Rollback(number) => controller.rollback(number, true, reporter),
+            Self::UnconfirmedRollback => controller.rollback(None, false, reporter),
+            Self::Restore { service, ref moment } => {
+                let request = RestoreRequest { moment: moment.clone(), ..restore_request(service) };
+                restore::run(connection, application, &request, reporter)
+            }
+            Self::CancelRestore { service } => {
+                let request = RestoreRequest { cancel: true, ..restore_request(service) };
+                restore::run(connection, application, &request, reporter)
+            }
+            Self::Replace { node } => {
+                let request =
+                    ReplaceRequest { old: node.to_owned(), timeout: TIMEOUT, ..ReplaceRequest::default() };
+                replace::require_none(&replace::recover(connection, &request, reporter)?.waiting)
+                    .map(|()| EXIT_SUCCESS)
+            }
             Self::Scale { service, replicas } => {
                 controller.scale(&[(service.to_owned(), replicas)], reporter)
             }
@@ -117,6 +147,10 @@ impl Command {
 
 fn owned(services: &[&str]) -> Vec<String> {
     services.iter().map(|service| (*service).to_owned()).collect()
+}
+
+fn restore_request(service: &str) -> RestoreRequest {
+    RestoreRequest { service: service.to_owned(), index: 1, timeout: TIMEOUT, ..RestoreRequest::default() }
 }
 
 fn options() -> Options {

@@ -1,21 +1,24 @@
 //! Implements the operations' traits in memory. Each call that would use SSH is one step of the [`Terminal`].
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use corediscover_catalog::schedule::overview::Overview;
 use corediscover_catalog::schedule::signer::Signer;
+use corediscover_fleet::data::{Destination, Fetch, FetchEvent};
 use corediscover_host::console::Console;
 use corediscover_scheduler::model::guard::{self, CopyReport};
 use corediscover_scheduler::model::unit_data::Store;
 use corediscover_scheduler::operations::cluster::Cluster;
 use corediscover_scheduler::operations::signers::KeyFiles;
 use corediscover_scheduler::operations::transport::{self, Transport};
+use corediscover_volumes::model::space::Space;
 
 use super::terminal::Terminal;
 use super::world::{NODES, World};
+use crate::model::backups::{BackupFacts, StoreSize};
 use crate::model::container::VolumeSettings;
 use crate::model::image::Inspection;
 use crate::model::machine_call::{Call, Reply};
@@ -250,6 +253,57 @@ impl Host for MemoryHost<'_> {
 
     fn upload(&self, _: &Path, _: &Store) -> anyhow::Result<()> {
         panic!("uploads are not simulated")
+    }
+
+    fn backup_facts(&self, stores: &[Store]) -> anyhow::Result<BackupFacts> {
+        self.terminal.read(format!("measure {stores:?} on {}", self.node), |world| {
+            let disk = Space { total: 1 << 40, free: 1 << 40 };
+            let size = |store: &Store| {
+                let writes =
+                    world.machines[self.node].disk.copies.get(store).map_or(0, |copy| copy.last_write);
+                (
+                    store.clone(),
+                    StoreSize { files: 1 + writes.min(1), bytes: writes, disk, has_reflinks: false },
+                )
+            };
+            Ok(BackupFacts { has_restic: true, disk, stores: stores.iter().map(size).collect() })
+        })
+    }
+
+    fn missing_parents(&self, _: &[Store]) -> anyhow::Result<BTreeSet<PathBuf>> {
+        Ok(BTreeSet::new())
+    }
+
+    fn fetch(
+        &self,
+        fetch: Fetch,
+        observe: &mut dyn FnMut(FetchEvent) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let (Destination::Staging { id, stores }, backup) = (&fetch.destination, &fetch.source.backup) else {
+            panic!("--into is not simulated")
+        };
+        let description = format!("fetch {} as {id} on {}", backup.id, self.node);
+        self.terminal.write(description, |world| world.fetch(self.node, backup, id, stores))?;
+        observe(FetchEvent::Progress(1))
+    }
+
+    fn activate(&self, id: &str, stores: &[Store]) -> anyhow::Result<Vec<String>> {
+        let description = format!("activate {id} on {}", self.node);
+        self.terminal.write(description, |world| world.activate(self.node, id, stores)).map(|()| Vec::new())
+    }
+
+    fn discard(&self, stores: &[Store]) -> anyhow::Result<()> {
+        self.terminal.write(format!("discard {stores:?} on {}", self.node), |world| {
+            world.machine(self.node).staged.retain(|store, _| !stores.contains(store));
+            Ok(())
+        })
+    }
+
+    fn stop_units(&self, units: &[String]) -> anyhow::Result<()> {
+        self.terminal.write(format!("stop {units:?} on {}", self.node), |world| {
+            world.machine(self.node).containers.retain(|unit, _| !units.contains(unit));
+            Ok(())
+        })
     }
 
     fn delete_store(&self, store: &Store) -> anyhow::Result<Completion> {

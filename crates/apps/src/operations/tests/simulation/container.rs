@@ -40,6 +40,7 @@ pub(super) enum State {
 #[derive(Clone)]
 pub(super) struct Container {
     pub name: String,
+    pub unit: String,
     pub application: String,
     pub service: String,
     pub image: String,
@@ -61,6 +62,7 @@ impl Container {
         let description = Description::parse(&unit.text);
         Self {
             name: name.container(),
+            unit: unit.name.clone(),
             application: name.application.to_owned(),
             service: name.service.to_owned(),
             image: description.image.source.clone(),

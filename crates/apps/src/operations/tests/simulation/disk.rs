@@ -10,6 +10,8 @@ pub(super) struct DataCopy {
     /// The number of the last write, among all writes in the cluster; 0 if the copy is empty.
     pub last_write: u64,
     pub stamp: Option<Stamp>,
+    /// The id of the backup from which the copy was restored.
+    pub backup: Option<String>,
 }
 
 #[derive(Debug, Clone, Default)]

@@ -6,8 +6,10 @@ use corediscover_catalog::schedule::change::Change;
 use corediscover_catalog::state::Catalog;
 use corediscover_scheduler::model::unit_data::Store;
 
+use super::backups::Occasion;
 use super::container::State;
 use super::disk::DataCopy;
+use super::machine::Isolation;
 use super::{APPLICATION, TestCluster};
 
 /// The time for the leader to notice that a machine is back.
@@ -30,6 +32,26 @@ impl TestCluster {
     pub(crate) fn power_on(&self, node: &str) {
         self.world().machine(node).off_since = None;
         self.wait(BOOT_TIME);
+    }
+
+    /// Cuts a machine off from the others. Its containers keep running, and its own clients keep writing.
+    pub(crate) fn cut_off(&self, node: &str) {
+        let mut world = self.world();
+        let (now, plan) = (world.now, world.servers.schedule().plan_for(node));
+        let machine = world.machine(node);
+        if machine.is_heard() {
+            (machine.isolation, machine.has_been_isolated) = (Some(Isolation { since: now, plan }), true);
+        }
+    }
+
+    pub(crate) fn reconnect(&self, node: &str) {
+        self.world().machine(node).isolation = None;
+        self.wait(BOOT_TIME);
+    }
+
+    /// Takes the backups that the schedule would take now.
+    pub(crate) fn back_up(&self) {
+        self.world().take_backups(Occasion::Schedule);
     }
 
     pub(crate) fn set_ssh(&self, node: &str, accepts_ssh: bool) {
@@ -72,7 +94,7 @@ impl TestCluster {
 
     /// Replaces a directory with another one that has files, as an unmounted disk can.
     pub(crate) fn replace_path(&self, node: &str, path: &str) {
-        let other = DataCopy { last_write: 1, stamp: None };
+        let other = DataCopy { last_write: 1, ..DataCopy::default() };
         self.world().machine(node).disk.copies.insert(Store::Path(path.to_owned()), other);
     }
 

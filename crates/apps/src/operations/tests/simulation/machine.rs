@@ -3,19 +3,39 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use corediscover_catalog::schedule::inventory::{APPLICATIONS, ATTACHMENTS, LASTING_CONTAINERS};
+use corediscover_catalog::schedule::inventory::{
+    APPLICATIONS, ATTACHMENTS, LASTING_CONTAINERS, REPLICA_RULES,
+};
 use corediscover_catalog::schedule::jobs;
 use corediscover_catalog::schedule::messages::{Assignment, Plan, Report};
 use corediscover_catalog::schedule::pins::Marker;
 use corediscover_catalog::schedule::signer::Signer;
-use corediscover_scheduler::model::executor::{Executor, Inputs};
+use corediscover_catalog::volume_backups::UNIT as BACKUP_UNIT;
+use corediscover_scheduler::model::executor::{Executor, Inputs, Observed};
 use corediscover_scheduler::model::guard::{self, CopyReport, Records};
 use corediscover_scheduler::model::run_status::{Obstacle, RunStatus};
 use corediscover_scheduler::model::unit_data::Store;
 use corediscover_scheduler::signing::check_signers;
 
+use super::backups::Staged;
 use super::container::{Container, State, seconds, systemd_state};
 use super::disk::MemoryDisk;
+
+/// A time in which a machine runs, but reaches no other one.
+#[derive(Clone)]
+pub(super) struct Isolation {
+    pub since: Duration,
+    /// The last plan that it has received.
+    pub plan: Plan,
+}
+
+/// The start of a container.
+pub(super) struct Start {
+    pub unit: String,
+    pub image: String,
+    /// Whether the unit has run another image before.
+    pub is_update: bool,
+}
 
 #[derive(Clone)]
 pub(super) struct Machine {
@@ -29,6 +49,14 @@ pub(super) struct Machine {
     /// When the machine lost its power, if it is off.
     pub off_since: Option<Duration>,
     pub accepts_ssh: bool,
+    pub isolation: Option<Isolation>,
+    /// Whether it may have missed the order to stop a container.
+    pub has_been_isolated: bool,
+    /// When its backup service was started, if that runs.
+    pub backups_since: Option<Duration>,
+    pub staged: BTreeMap<Store, Staged>,
+    /// The image of each unit's last container.
+    last_images: BTreeMap<String, String>,
     records: Records,
     statuses: BTreeMap<String, RunStatus>,
     executor: Executor,
@@ -42,7 +70,9 @@ impl Machine {
         report.signers.insert(signer.fingerprint());
         report.markers.system = Some(Marker::from_u128(id));
         report.inventory.abilities =
-            [APPLICATIONS, ATTACHMENTS, LASTING_CONTAINERS, jobs::ABILITY].map(str::to_owned).into();
+            [APPLICATIONS, ATTACHMENTS, LASTING_CONTAINERS, REPLICA_RULES, jobs::ABILITY]
+                .map(str::to_owned)
+                .into();
         let mut disk = MemoryDisk::default();
         disk.id_prefix = id.to_string();
         Self {
@@ -53,6 +83,11 @@ impl Machine {
             images: BTreeSet::new(),
             off_since: None,
             accepts_ssh: true,
+            isolation: None,
+            has_been_isolated: false,
+            backups_since: None,
+            staged: BTreeMap::new(),
+            last_images: BTreeMap::new(),
             records: Records::default(),
             statuses: BTreeMap::new(),
             executor: Executor::default(),
@@ -64,8 +99,19 @@ impl Machine {
         self.off_since.is_none() && self.accepts_ssh
     }
 
+    /// The time of its last heartbeat, if the servers get none.
+    pub(super) fn silent_since(&self) -> Option<Duration> {
+        self.isolation.as_ref().map(|isolation| isolation.since).or(self.off_since)
+    }
+
+    pub(super) fn is_heard(&self) -> bool {
+        self.silent_since().is_none()
+    }
+
     pub(super) fn power_off(&mut self, now: Duration) {
-        self.off_since.get_or_insert(now);
+        // It gets no plan after a reboot until it reaches the servers.
+        self.off_since = Some(self.silent_since().unwrap_or(now));
+        (self.isolation, self.backups_since) = (None, None);
         self.executor = Executor::default();
         self.containers.clear();
         self.statuses.clear();
@@ -139,14 +185,26 @@ impl Machine {
         started
     }
 
-    /// Runs one step of the executor, and returns the images of the containers that have started.
-    pub(super) fn step(&mut self, plan: Plan, now: Duration) -> Vec<String> {
-        let started = self.supervise(now).iter().map(|unit| self.containers[unit].image.clone()).collect();
+    /// Runs one step of the executor, and returns the containers that have started.
+    pub(super) fn step(&mut self, plan: Plan, now: Duration) -> Vec<Start> {
+        let started = self.supervise(now).into_iter().map(|unit| {
+            let image = self.containers[&unit].image.clone();
+            let is_update =
+                self.last_images.insert(unit.clone(), image.clone()).is_some_and(|last| last != image);
+            Start { unit, image, is_update }
+        });
+        let started = started.collect();
         let refusals = self.accept(&plan);
         let assignments =
             plan.units.into_iter().map(|assignment| (assignment.unit.name.clone(), assignment)).collect();
         let observe = |unit: String| {
-            let observed = self.containers.get(&unit).map(Container::observed);
+            let observed = match self.backups_since.filter(|_| unit == BACKUP_UNIT) {
+                Some(since) => Some(Observed {
+                    activation: since.as_secs().to_string(),
+                    ..systemd_state("active", "running", "success")
+                }),
+                None => self.containers.get(&unit).map(Container::observed),
+            };
             (unit, observed.unwrap_or_else(|| systemd_state("inactive", "dead", "success")))
         };
         let services: Vec<_> =
@@ -155,12 +213,12 @@ impl Machine {
             now,
             assignments: Some(&assignments),
             refusals: &refusals,
-            has_lease: true,
+            has_lease: self.isolation.is_none(),
             systemd: &self.executor.units_to_observe().into_iter().map(observe).collect(),
             services: Some(&services),
         };
         self.executor.set_run_statuses(&self.statuses, seconds(now));
-        let actions = self.executor.step(&inputs);
+        let mut actions = self.executor.step(&inputs);
         self.report.units = self.executor.states(&inputs);
         for request in self.executor.image_requests() {
             self.executor.finish_request(&request, Ok(()), now);
@@ -173,6 +231,10 @@ impl Machine {
             if actions.stop.iter().any(|name| name == unit || Some(name) == jobs::timer_of(unit).as_ref()) {
                 container.stop(now);
             }
+        }
+        self.backups_since.take_if(|_| actions.stop.contains(BACKUP_UNIT));
+        if actions.start.remove(BACKUP_UNIT) {
+            self.backups_since = Some(now);
         }
         let installed = self.executor.installed().map(|installed| &installed.assignment);
         for Assignment { unit, restarts, .. } in

@@ -4,17 +4,19 @@
 //! |---|---|---|
 //! | [`servers`] | the catalog with its tables and KV store, the API's JSON, and the planner | Raft and the HTTP routes |
 //! | [`machine`], [`container`], [`disk`] | the decisions of the executor and the guard, and the verification of signatures | systemd, Docker, disks and health checks |
+//! | [`backups`] | the table of backups | the backup service and restic |
 //! | [`world`] | | the clock and the RNG |
 //! | [`terminal`], [`command`], [`connection`], [`moves`] | the operations, and signing with `ssh-keygen` | SSH, Compose, copying, signals and faults |
 //!
 //! Time passes only when a command begins or sleeps, or a test waits, so the same commands always give the same run.
 //! After each tick of the clock, the [`oracle`] checks that no container has empty or stale data, or a second writer.
-//! [`model`] runs random sequences of commands and [`events`].
+//! [`model`] and [`recovery`] run random sequences of commands and [`events`].
 //!
 //! A new command is a variant of [`Command`], and a new fault of the workstation is one of [`FaultKind`]. The behaviour
 //! of a container belongs in [`container`], and a rule that must always hold in [`oracle`]. A request that is not
 //! simulated, such as a push, panics.
 
+mod backups;
 mod command;
 mod connection;
 mod container;
@@ -24,6 +26,7 @@ mod machine;
 mod model;
 mod moves;
 mod oracle;
+mod recovery;
 mod servers;
 mod terminal;
 mod world;
@@ -33,6 +36,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use corediscover_catalog::schedule::overview::Overview;
+use corediscover_catalog::volume_backups::Backup;
+use corediscover_scheduler::model::unit_data::Store;
 use corediscover_scheduler::signing::SigningKey;
 use tempfile::TempDir;
 
@@ -40,6 +45,7 @@ pub(super) use self::command::{Command, MoveKind};
 use self::connection::MemoryConnection;
 pub(super) use self::terminal::{Fault, FaultKind, Run, Step, Terminal};
 use self::world::{Observations, Past, World};
+use crate::model::backups::find_set;
 use crate::model::summary::{HistoryRow, ReplicaRow};
 use crate::operations::remote::Remote;
 use crate::operations::stored_record::StoredRecord;
@@ -131,6 +137,17 @@ impl TestCluster {
             volumes.extend(machine.disk.copies.keys().map(|store| format!("{store} on {node}")));
         }
         volumes
+    }
+
+    /// The id of the backup from which a volume on a machine was restored.
+    pub(super) fn origin_of(&self, volume: &str, node: &str) -> Option<String> {
+        self.world().machines[node].disk.copies.get(&Store::of_source(volume)?)?.backup.clone()
+    }
+
+    /// The backups of the application's service, with the oldest first.
+    pub(super) fn backups(&self, service: &str) -> Vec<Backup> {
+        let report = self.world().servers.backups();
+        find_set(&report, APPLICATION, service, 1).map_or_default(|(_, set)| set.backups().to_vec())
     }
 
     /// The observations since the last call.

@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use corediscover_scheduler::model::unit_data::Store;
 
+use super::backups::Contents;
 use super::container::State;
 use super::disk::DataCopy;
 use super::machine::Machine;
+use super::servers::Servers;
 
 /// The only service in the tests that is meant to write to another service's data.
 pub(super) const CO_WRITER: &str = "worker";
@@ -38,11 +40,17 @@ pub(super) struct Oracle {
     deleted: BTreeSet<Store>,
     /// The machines on which the operator has allowed a start with whatever data they have.
     accepted: BTreeSet<(Store, String)>,
+    /// Each agreement of the operator to return to a backup, until a container has started on that.
+    accepted_backups: Vec<Contents>,
 }
 
 impl Oracle {
     pub(super) fn accept(&mut self, store: &Store, node: &str) {
         self.accepted.insert((store.clone(), node.to_owned()));
+    }
+
+    pub(super) fn accept_backup(&mut self, contents: &Contents) {
+        self.accepted_backups.push(contents.clone());
     }
 
     pub(super) fn delete(&mut self, store: &Store) {
@@ -61,11 +69,21 @@ impl Oracle {
     }
 
     /// Lets each running container write.
-    pub(super) fn observe(&mut self, machines: &mut BTreeMap<&'static str, Machine>) {
+    pub(super) fn observe(&mut self, machines: &mut BTreeMap<&'static str, Machine>, servers: &Servers) {
         let mut writers: BTreeMap<Store, Vec<Writer>> = BTreeMap::new();
         for (node, machine) in machines {
             for container in machine.containers.values().filter(|container| container.is_running()) {
                 for store in &container.writes {
+                    let is_moved =
+                        servers.schedule().pin_of(&container.unit).is_some_and(|pin| pin.node != *node);
+                    let is_out_of_play = match machine.isolation {
+                        // Nothing can stop its own clients if the operator cannot reach it either.
+                        Some(_) => is_moved && !machine.accepts_ssh,
+                        None => machine.has_been_isolated && !servers.admits(node, &container.name),
+                    };
+                    if is_out_of_play {
+                        continue;
+                    }
                     // The files of a container in a crash loop can disappear between two of its runs.
                     let (name, copy) = (&container.name, machine.disk.copies.get_mut(store));
                     let is_given_up =
@@ -92,7 +110,13 @@ impl Oracle {
     }
 
     pub(super) fn write(&mut self, store: &Store, copy: &mut DataCopy, node: &str, writer: &str) {
-        let is_accepted = self.accepted.remove(&(store.clone(), node.to_owned()));
+        let is_new = copy.backup.is_some() && !self.is_current(store, copy);
+        let mut backups = self.accepted_backups.iter_mut().filter(|_| is_new);
+        let is_restored = backups
+            .find(|one| one.get(store) == Some(&copy.last_write))
+            .and_then(|one| one.remove(store))
+            .is_some();
+        let is_accepted = self.accepted.remove(&(store.clone(), node.to_owned())) || is_restored;
         if copy.last_write != self.latest.get(store).copied().unwrap_or_default() && !is_accepted {
             let state = if copy.last_write == 0 { "empty" } else { "stale" };
             panic!("{writer} on {node} runs on {state} data in {store}");

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use corediscover_base::names::ClusterId;
 use corediscover_base::protocol;
-use corediscover_catalog::acl::{Level, SecurityStatus};
+use corediscover_catalog::acl::{Level, SECURITY_PATH, SecurityStatus};
 use corediscover_catalog::api::{kv, txn};
+use corediscover_catalog::applications::strays;
 use corediscover_catalog::encoding::syntax;
 use corediscover_catalog::limits::prepare_changes;
 use corediscover_catalog::network::{ContainerNetwork, Join, JoinRequest, NetworkCommand, Settings};
@@ -14,11 +15,17 @@ use corediscover_catalog::schedule::overview::{ScheduleQuery, ScheduleRows};
 use corediscover_catalog::schedule::{Schedule, ScheduleCommand};
 use corediscover_catalog::state::Depth;
 use corediscover_catalog::state::tables::restoring::RestorePart;
-use corediscover_catalog::state::{Catalog, Command, KvQuery, Reply, TableCommand};
+use corediscover_catalog::state::{
+    Catalog, Command, KvQuery, NodeRegistration, Registration, Reply, Service, TableCommand,
+};
+use corediscover_catalog::volume_backups::{
+    ACCESS_PATH, AccessQuery, PATH as BACKUPS_PATH, Report as BackupReport, VolumeBackups, VolumeCommand,
+};
 use corediscover_scheduler::model::liveness::Assessment;
 use corediscover_scheduler::model::planner::decide;
 use corediscover_scheduler::model::restore::{UnitRestore, changes_for};
 use corediscover_scheduler::operations::transport;
+use histories::mutants::{self, Mutant};
 use serde_json::json;
 
 use crate::model::record::PREFIX;
@@ -30,6 +37,8 @@ const NETWORKS: &str = "/v1/network/networks/";
 #[derive(Clone)]
 pub(super) struct Servers {
     pub catalog: Catalog,
+    /// In seconds since 1970.
+    pub time: i64,
     /// Whether the planner has seen the current table. Planning takes much of the tests' time.
     is_planned: bool,
     assessment: Assessment,
@@ -40,6 +49,7 @@ impl Servers {
     pub(super) fn new() -> Self {
         let mut servers = Self {
             catalog: Catalog::default(),
+            time: 0,
             is_planned: false,
             assessment: Assessment::default(),
             restores: 0,
@@ -65,6 +75,25 @@ impl Servers {
     fn change_network(&mut self, command: NetworkCommand) -> anyhow::Result<Response> {
         let reply = self.apply(Command::Table(TableCommand::ContainerNetwork(command)))?;
         Ok(Response { status: 200, body: (reply == Reply::Bool(true)).to_string() })
+    }
+
+    /// Returns whether the table has accepted the command.
+    pub(super) fn change_backups(&mut self, command: VolumeCommand) -> bool {
+        self.apply(Command::Table(TableCommand::VolumeBackups(command))).unwrap() == Reply::Bool(true)
+    }
+
+    pub(super) fn backups(&self) -> BackupReport {
+        self.catalog.table::<VolumeBackups>().report(self.schedule(), self.catalog.table(), self.time)
+    }
+
+    /// Whether the leader lets a container register, so that it gets traffic from the other machines.
+    pub(super) fn admits(&self, node: &str, container: &str) -> bool {
+        let mut registration = Command::Register(Box::new(Registration {
+            node: NodeRegistration { node: node.to_owned(), ..NodeRegistration::default() },
+            service: Some(Service { id: format!("{node}:{container}:80"), ..Service::default() }),
+            ..Registration::default()
+        }));
+        mutants::is(Mutant::StrayAdmitted) || strays::admit(&mut registration, self.schedule()).is_ok()
     }
 
     pub(super) fn join(&mut self, node: &str, report: &Report) {
@@ -134,10 +163,7 @@ impl Servers {
             transport::Request::Units(names) => ScheduleQuery::Units(names.iter().cloned().collect()),
             transport::Request::Previous(names) => ScheduleQuery::Previous(names.iter().cloned().collect()),
             transport::Request::Salts(names) => ScheduleQuery::Salts(names.iter().cloned().collect()),
-            transport::Request::Security => {
-                let status = SecurityStatus { default_policy: Level::Deny, ..SecurityStatus::default() };
-                return Ok(serde_json::to_string(&status)?);
-            }
+            transport::Request::Security => return Ok(security()?.body),
             transport::Request::Changes(changes) => {
                 let mut changes = changes.clone();
                 prepare_changes(&mut changes).map_err(anyhow::Error::msg)?;
@@ -173,14 +199,28 @@ impl Servers {
                 Ok(Response { status: 404, body: String::new() })
             }
             Request::Get { path, .. } if path == "/v1/network/topology" => {
-                let topology = self.catalog.table::<ContainerNetwork>().topology();
-                Ok(Response { status: 200, body: serde_json::to_string(&topology)? })
+                success(&self.catalog.table::<ContainerNetwork>().topology())
             }
             Request::Put { path, .. } if path.starts_with(NETWORKS) => {
                 self.change_network(NetworkCommand::Create { name: path[NETWORKS.len()..].to_owned() })
             }
             Request::Delete { path } if path.starts_with(NETWORKS) => {
                 self.change_network(NetworkCommand::Delete { name: path[NETWORKS.len()..].to_owned() })
+            }
+            Request::Get { path, .. } if path == SECURITY_PATH => security(),
+            // The scheduler's table knows all simulated machines.
+            Request::Get { path, .. } if path == "/v1/agent/members" => success(&json!([])),
+            Request::Get { path, .. } if path == BACKUPS_PATH => success(&self.backups()),
+            Request::Get { path, query } if path == ACCESS_PATH => {
+                let query = AccessQuery::Set(query[0].1.clone().try_into().unwrap());
+                success(&self.catalog.table::<VolumeBackups>().access(
+                    &query,
+                    self.schedule(),
+                    self.catalog.table(),
+                ))
+            }
+            Request::Put { path, body } if path == BACKUPS_PATH => {
+                success(&self.change_backups(serde_json::from_str(body)?))
             }
             _ => panic!("{request:?} is not simulated"),
         }
@@ -198,4 +238,12 @@ impl Servers {
             body: String::from_utf8(body)?,
         })
     }
+}
+
+fn success(body: &impl serde::Serialize) -> anyhow::Result<Response> {
+    Ok(Response { status: 200, body: serde_json::to_string(body)? })
+}
+
+fn security() -> anyhow::Result<Response> {
+    success(&SecurityStatus { default_policy: Level::Deny, ..SecurityStatus::default() })
 }

@@ -11,14 +11,13 @@ use corediscover_host::hint;
 use jiff::Timestamp;
 
 use super::command::Command;
-use super::world::{Event, World};
+use super::world::{Event, FORMED_AT, World};
 use super::{APPLICATION, TestCluster};
 
 use crate::operations::Reporter;
 
 use crate::operations::process::{DeferredSignal, Process};
 
-const FORMED_AT: Timestamp = Timestamp::constant(1_700_000_000, 0);
 /// A command that never ends fails its test at this number of requests.
 const STEPS_MAX: usize = 10_000;
 
@@ -64,6 +63,8 @@ pub(crate) struct Run {
     /// Standard output and standard error.
     pub output: String,
     pub steps: Vec<Step>,
+    /// Their ids.
+    pub accepted_backups: Vec<String>,
 }
 
 impl Run {
@@ -86,9 +87,16 @@ impl Run {
     }
 }
 
-impl Console for Run {
+/// The terminal as the operator sees it.
+struct Screen<'a> {
+    cluster: &'a TestCluster,
+    answer: Option<bool>,
+    run: Run,
+}
+
+impl Console for Screen<'_> {
     fn data(&mut self, text: &str) -> anyhow::Result<()> {
-        self.output.push_str(text);
+        self.run.output.push_str(text);
         Ok(())
     }
 
@@ -97,11 +105,24 @@ impl Console for Run {
     }
 
     fn note(&mut self, text: &str) {
-        self.output.extend([text, "\n"]);
+        self.run.output.extend([text, "\n"]);
     }
 
     fn verbatim_note(&mut self, text: &str) {
         self.note(text);
+    }
+
+    /// The operator accepts the backups that the command has shown, and no others.
+    fn confirm(&mut self, question: &str) -> Option<bool> {
+        self.note(question);
+        let world = &mut *self.cluster.world();
+        for (id, contents) in &world.backups {
+            if self.answer == Some(true) && self.run.output.contains(&format!(": backup {id} of ")) {
+                world.oracle.accept_backup(contents);
+                self.run.accepted_backups.push(id.clone());
+            }
+        }
+        self.answer
     }
 }
 
@@ -124,6 +145,9 @@ pub(crate) struct Terminal<'a> {
     pub(super) application: &'static str,
     fault: Option<Fault>,
     while_sleeping: Box<dyn Fn() + 'a>,
+    before_step: Box<dyn Fn(usize) + 'a>,
+    /// The answer to all questions; `None` if there is no terminal.
+    answer: Option<bool>,
     /// An arbitrary origin for the simulated clock.
     origin: Instant,
     steps: RefCell<Vec<Step>>,
@@ -138,6 +162,8 @@ impl<'a> Terminal<'a> {
             application: APPLICATION,
             fault: None,
             while_sleeping: Box::new(|| ()),
+            before_step: Box::new(|_| ()),
+            answer: None,
             origin: Instant::now(),
             steps: RefCell::default(),
             signal: Cell::new(Signal::Fatal),
@@ -158,21 +184,30 @@ impl<'a> Terminal<'a> {
         Self { while_sleeping: Box::new(action), ..self }
     }
 
+    /// Calls `action` with the position of each request before it is sent. The command is suspended meanwhile.
+    pub(crate) fn before_step(self, action: impl Fn(usize) + 'a) -> Self {
+        Self { before_step: Box::new(action), ..self }
+    }
+
+    pub(crate) fn answering(self, answer: bool) -> Self {
+        Self { answer: Some(answer), ..self }
+    }
+
     pub(crate) fn run(self, command: &Command) -> Run {
         // The version of a unit is a time, so two commands must not begin at the same one.
         self.cluster.world().advance(Duration::from_millis(1));
-        let mut run = Run::default();
-        let execute = || command.execute(&self, &mut Reporter { console: &mut run, json: false });
+        let mut screen = Screen { cluster: self.cluster, answer: self.answer, run: Run::default() };
+        let execute = || command.execute(&self, &mut Reporter { console: &mut screen, json: false });
         let status = match catch_unwind(AssertUnwindSafe(execute)) {
             Ok(Ok(status)) => Some(status),
             Ok(Err(error)) => {
-                run.note(&hint::report(&error));
+                screen.note(&hint::report(&error));
                 Some(EXIT_FAILED)
             }
             Err(payload) if payload.is::<Terminated>() => None,
             Err(payload) => resume_unwind(payload),
         };
-        Run { status, steps: self.steps.take(), ..run }
+        Run { status, steps: self.steps.take(), ..screen.run }
     }
 
     pub(super) fn read<T>(
@@ -199,6 +234,7 @@ impl<'a> Terminal<'a> {
         let number = self.steps.borrow().len();
         assert!(number < STEPS_MAX, "the command does not end");
         self.steps.borrow_mut().push(step);
+        (self.before_step)(number);
         ensure!(self.is_connected.get(), "the connection is lost");
         let serve = || serve(&mut self.cluster.world());
         match self.fault.filter(|fault| fault.step == number).map(|fault| fault.kind) {

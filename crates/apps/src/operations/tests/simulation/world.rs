@@ -8,13 +8,16 @@ use corediscover_catalog::schedule::rows::Presence;
 use corediscover_catalog::schedule::signer::Signer;
 use corediscover_catalog::schedule::{FENCE, GRACE};
 use corediscover_scheduler::model::liveness::Assessment;
+use jiff::Timestamp;
 
-use super::container::Container;
+use super::backups::{Contents, Occasion};
+use super::container::{Container, seconds};
 use super::machine::Machine;
 use super::oracle::Oracle;
 use super::servers::Servers;
 
 pub(super) const NODES: [&str; 3] = ["host-1", "host-2", "host-3"];
+pub(super) const FORMED_AT: Timestamp = Timestamp::constant(1_700_000_000, 0);
 /// The interval of the machines' heartbeats. A sleep lasts a whole number of ticks, which saves most polls.
 const TICK: Duration = Duration::from_secs(1);
 
@@ -45,6 +48,8 @@ pub(super) struct World {
     pub now: Duration,
     pub past: Past,
     pub oracle: Oracle,
+    /// All backups that were ever taken, by id.
+    pub backups: BTreeMap<String, Contents>,
     last_random: u128,
     observations: Observations,
 }
@@ -57,11 +62,13 @@ impl World {
             now: Duration::ZERO,
             past: Past::new(),
             oracle: Oracle::default(),
+            backups: BTreeMap::new(),
             last_random: 0,
             observations: Observations::default(),
         };
-        for node in NODES {
+        for (node, number) in NODES.into_iter().zip(1..) {
             let mut machine = Machine::new(world.random(), signer.clone());
+            machine.report.address = Some(([192, 0, 2, number], 8301).into());
             machine.report.metadata.insert(HOSTNAME_KEY.to_owned(), node.to_owned());
             world.servers.join(node, &machine.report);
             world.machines.insert(node, machine);
@@ -81,20 +88,32 @@ impl World {
         while self.now < end {
             self.now += TICK;
             self.past.push(Event::Tick);
+            self.servers.time = FORMED_AT.as_second() + seconds(self.now);
             self.servers.plan(self.assessment());
+            let mut started = Vec::new();
             for (node, machine) in self.machines.iter_mut().filter(|(_, machine)| machine.off_since.is_none())
             {
-                let started = machine.step(self.servers.schedule().plan_for(node), self.now);
-                self.observations.started.extend(started);
-                self.servers.receive_report(node, &machine.report);
+                let last_plan = machine.isolation.as_ref().map(|isolation| isolation.plan.clone());
+                started.extend(
+                    machine
+                        .step(last_plan.unwrap_or_else(|| self.servers.schedule().plan_for(node)), self.now),
+                );
+                if machine.is_heard() {
+                    self.servers.receive_report(node, &machine.report);
+                }
             }
-            self.oracle.observe(&mut self.machines);
+            for start in started.iter().filter(|start| start.is_update) {
+                self.take_backups(Occasion::Update(&start.unit));
+            }
+            self.oracle.observe(&mut self.machines, &self.servers);
+            self.serve_backups(!started.is_empty());
+            self.observations.started.extend(started.into_iter().map(|start| start.image));
             self.observe();
         }
     }
 
     fn assessment(&self) -> Assessment {
-        let presence = |machine: &Machine| match machine.off_since {
+        let presence = |machine: &Machine| match machine.silent_since() {
             None => Presence::Online,
             Some(since) if self.now < since + GRACE => Presence::Unreachable,
             Some(_) => Presence::Dead,
@@ -103,7 +122,7 @@ impl World {
         let fenced = self
             .machines
             .iter()
-            .filter(|(_, one)| one.off_since.is_some_and(|since| self.now >= since + FENCE));
+            .filter(|(_, one)| one.silent_since().is_some_and(|since| self.now >= since + FENCE));
         Assessment {
             presence: presence.collect(),
             fenced: fenced.map(|(node, _)| (*node).to_owned()).collect(),

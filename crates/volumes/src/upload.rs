@@ -1,18 +1,17 @@
-//! One attempt to back up a set: the capture, the uploads and their records.
+//! Sends a capture to the repositories, and records each copy.
 
-use std::time::{Duration, Instant};
+use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use corediscover_catalog::volume_backups::{
-    Access, Attempt, Backup, DeclaredSet, HOLDERS, Origin, Place, Repository, SetChange, StoredCopy, UNIT,
+    Access, Backup, DeclaredSet, HOLDERS, Origin, Place, Repository, SetChange, StoredCopy, UNIT,
     VolumeCommand,
 };
 use corediscover_host::{clock, web};
 
 use crate::agent::Agent;
-use crate::capture::{Captured, Capturer};
 use crate::model::holders;
-use crate::model::timing::LastAttempt;
 use crate::restic::{Address, Program, Purpose, Restic};
 use crate::upkeep;
 
@@ -30,37 +29,15 @@ pub(crate) struct Backer<'a> {
 }
 
 /// A capture on its way to the repositories.
-struct Upload<'a> {
-    backer: &'a Backer<'a>,
-    origin: &'a Origin,
-    program: Program,
-    captured: Captured,
-    backup: Backup,
+pub(crate) struct Upload<'a> {
+    pub backer: &'a Backer<'a>,
+    pub origin: &'a Origin,
+    pub program: &'a Program,
+    pub directory: &'a Path,
+    pub backup: &'a Backup,
 }
 
 impl Backer<'_> {
-    /// Makes an attempt, and records its result. An error means that the cluster has not let it begin.
-    pub(crate) fn run(&self, capturer: &mut Capturer, failures: u32) -> anyhow::Result<LastAttempt> {
-        let (name, time, begin) = (&self.set.name, clock::now(), Instant::now());
-        let access = self.begin()?;
-        let row = access.sets.get(name).context("the table has no row for the set")?;
-        let origin = Origin { node: self.node.to_owned(), unit: self.set.unit.clone(), epoch: row.epoch };
-        let result = self.back_up(capturer, &origin, row.is_requested());
-        capturer.release();
-        let error = result.err().map(|error| web::message(&error));
-        if let Some(error) = &error {
-            tracing::warn!("the backup of {name} has failed: {error}");
-        }
-        let (seconds, requests) =
-            (u32::try_from(begin.elapsed().as_secs()).unwrap_or(u32::MAX), row.requests);
-        let failures = if error.is_some() { failures + 1 } else { 0 };
-        self.agent.change(
-            name,
-            SetChange::Finish { origin, attempt: Attempt { time, seconds, requests, error } },
-        )?;
-        Ok(LastAttempt { time, seconds, epoch: row.epoch, requests, failures })
-    }
-
     /// Creates the set's row if it has none, and names this machine in it.
     pub(crate) fn begin(&self) -> anyhow::Result<Access> {
         let command = VolumeCommand::Begin {
@@ -73,32 +50,17 @@ impl Backer<'_> {
         ensure!(self.agent.send(&command)?, REPLACED);
         self.agent.access(&self.set.name)
     }
+}
 
-    fn back_up(&self, capturer: &mut Capturer, origin: &Origin, is_manual: bool) -> anyhow::Result<()> {
-        let program = Program::find().with_context(|| format!("on {}", self.node))?;
-        let captured =
-            capturer.capture(self.set).with_context(|| format!("the capture on {} failed", self.node))?;
-        let backup = Backup {
-            id: format!("{:08x}", rand::random::<u32>()),
-            time: captured.time,
-            revision: self.agent.revision(self.set.name.application()),
-            generation: captured.generation.clone(),
-            is_manual,
-            pause_millis: u32::try_from(captured.pause.as_millis()).unwrap_or(u32::MAX),
-            parts: captured.parts.clone(),
-            copies: Vec::new(),
-        };
-        tracing::info!(bytes = backup.bytes(), pause = ?captured.pause, "captured {} as {}", self.set.name, backup.id);
-        let upload = Upload { backer: self, origin, program, captured, backup };
-        let results = [upload.send_to_holders(), upload.send_to_bucket()];
+impl Upload<'_> {
+    pub(crate) fn run(&self) -> anyhow::Result<()> {
+        let results = [self.send_to_holders(), self.send_to_bucket()];
         let errors: Vec<String> =
             results.iter().filter_map(|result| result.as_ref().err()).map(web::message).collect();
         ensure!(errors.is_empty(), "{}", errors.join("; "));
         Ok(())
     }
-}
 
-impl Upload<'_> {
     /// A holder that fails is replaced by the next machine. This one keeps a copy only if no other one does.
     fn send_to_holders(&self) -> anyhow::Result<()> {
         let Backer { agent, node, set } = self.backer;
@@ -161,7 +123,7 @@ impl Upload<'_> {
             self.record(repository, self.store(&restic)?)
         };
         send().map_err(|error| anyhow!("the bucket took no copy: {}", web::message(&error)))?;
-        upkeep::bucket::maintain(agent, &self.program, &set.name, self.backup.is_manual);
+        upkeep::bucket::maintain(agent, self.program, &set.name, self.backup.is_manual);
         Ok(())
     }
 
@@ -173,7 +135,7 @@ impl Upload<'_> {
     }
 
     fn store(&self, restic: &Restic) -> anyhow::Result<String> {
-        restic.backup(&self.backer.set.name, &self.backup, &self.captured.directory)
+        restic.backup(&self.backer.set.name, self.backup, self.directory)
     }
 
     fn record(&self, repository: Repository, snapshot: String) -> anyhow::Result<()> {
