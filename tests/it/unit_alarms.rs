@@ -28,14 +28,15 @@ fn status_and_doctor_report_an_interrupted_update_and_the_fixes_need_no_list_of_
     let report: Value = serde_json::from_str(&report).unwrap();
     let check =
         report["checks"].as_array().unwrap().iter().find(|check| check["name"] == "scheduler").unwrap();
-    for symptom in [mixed, "web@1.service keeps data on its machine (data), but is not pinned"] {
-        let finding = check["findings"].as_array().unwrap().iter().find(|one| one["symptom"] == symptom);
-        let fix = finding.unwrap_or_else(|| panic!("{check:#}"))["fix"].as_str().unwrap();
-        assert_eq!(finding.unwrap()["level"], "warning");
-        assert!(fix.contains("CONSUL_HTTP_TOKEN_FILE=/") && !fix.contains("secret"), "{fix}");
-        let (code, output, errors) = machine.types(fix.trim_start_matches("sudo "));
-        assert!(code == 0 && output.contains("web"), "{fix}: {output}{errors}");
-    }
+    let finding = check["findings"].as_array().unwrap().iter().find(|one| one["symptom"] == mixed);
+    let fix = finding.unwrap_or_else(|| panic!("{check:#}"))["fix"].as_str().unwrap();
+    assert_eq!(finding.unwrap()["level"], "warning");
+    assert!(fix.contains("CONSUL_HTTP_TOKEN_FILE=/") && !fix.contains("secret"), "{fix}");
+    let (code, output, errors) = machine.types(fix.trim_start_matches("sudo "));
+    assert!(code == 0 && output.contains("web"), "{fix}: {output}{errors}");
+    eventually(TIMEOUT, "the unit is pinned to its volume", || {
+        machine.get("/v1/scheduler/state").filter(|state| state["Pins"]["web@1.service"]["Node"] == "m1")
+    });
 }
 
 #[test]

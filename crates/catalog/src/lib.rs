@@ -10,6 +10,7 @@
 //! | [`encoding`], [`cost`] | Go's rules for JSON, and the estimated size of a string |
 //! | [`acl`] | ACL rules and policies, evaluated by [`acl::Permissions::allows`] |
 //! | [`schedule`] | the scheduler's table, its changes and its messages |
+//! | [`strays`] | the replicas that must get no traffic, because their pin is on another machine |
 //! | [`network`] | the container network's settings, addresses, table and messages |
 //! | [`applications`] | the names, stable addresses and routes of the services of applications |
 //! | [`acme`], [`backups`] | the settings, tables and reports of ACME certificates and of scheduled snapshots |
@@ -69,6 +70,7 @@ pub mod remote_exec;
 pub mod reserved;
 pub mod schedule;
 pub mod state;
+pub mod strays;
 pub mod sync;
 pub mod volume_backups;
 pub mod watch;

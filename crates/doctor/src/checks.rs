@@ -88,9 +88,7 @@ pub(crate) fn run(settings: &Installation, facts: &Observations) -> Diagnosis {
     });
     if let Some(overview) = &facts.scheduler {
         all.run(scheduler::NAME, |inputs| {
-            let mut check = scheduler::judge_on(overview, &inputs.get(&facts.agent)?.node);
-            check.findings.extend(inputs.get(&facts.volumes).into_iter().flatten().cloned());
-            Some(check)
+            Some(scheduler::judge_on(overview, &inputs.get(&facts.agent)?.node))
         });
     }
     if let Some(report) = &facts.federation {

@@ -5,7 +5,6 @@
 //! assigns the addresses when it applies that command.
 
 mod derivation;
-pub mod strays;
 mod table;
 #[cfg(test)]
 mod tests;

@@ -9,7 +9,6 @@ mod proxy;
 mod store;
 mod token_files;
 mod tokens;
-mod volumes;
 
 use corediscover_base::address::Facts as Addresses;
 use corediscover_base::host_facts::Listener;
@@ -64,8 +63,6 @@ pub(crate) struct Observations {
     pub(crate) notes: Vec<String>,
     /// `None` if the cluster has no scheduler, or `agent` has a gap for it.
     pub(crate) scheduler: Option<Overview>,
-    /// The findings for the scheduler's units that have local data and no pin.
-    pub(crate) volumes: Fact<Vec<Finding>>,
     /// `None` if the cluster is not federated, or `agent` has a gap for that.
     pub(crate) federation: Option<corediscover_catalog::federation::Report>,
     pub(crate) acme: Option<corediscover_catalog::acme::Report>,
@@ -114,7 +111,6 @@ impl Observations {
             Box::pin(network::examine(settings, access, known())),
         );
         let scheduler = agent.as_ref().ok().and_then(|agent| agent.scheduler.clone());
-        let volumes = volumes::examine(settings, access, scheduler.as_ref()).await;
         let needs_port_53 = resolver.as_ref().is_ok_and(|found| found.is_plain);
         let resolver = resolver
             .map(|found| found.facts(settings, &docker, &library, &inside, unit_error, firewall.clone()));
@@ -131,7 +127,6 @@ impl Observations {
             members: known().and_then(Agent::all_members).into(),
             protection: known().and_then(|agent| agent.protection.clone()).into(),
             scheduler,
-            volumes: volumes.into(),
             federation: agent.as_ref().ok().and_then(|agent| agent.federation.clone()),
             acme: agent.as_ref().ok().and_then(|agent| agent.acme.clone()),
             snapshots: agent.as_ref().ok().and_then(|agent| agent.snapshots.clone()),

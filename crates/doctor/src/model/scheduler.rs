@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use corediscover_base::shell::quote;
 use corediscover_catalog::schedule::alarms::{explain_command, log_command};
 use corediscover_catalog::schedule::overview::{Alarm, Overview};
-use corediscover_catalog::schedule::rows::{Presence, SignedUnit};
-use corediscover_scheduler::model::volumes::unprotected;
+use corediscover_catalog::schedule::rows::Presence;
 
 use super::{Check, Finding};
 
@@ -68,20 +67,6 @@ pub fn judge_on(overview: &Overview, own: &str) -> Check {
         }
     }
     check
-}
-
-/// The warning for a unit without a pin, if the unit keeps data on its machine.
-pub fn unpinned_data(unit: &SignedUnit) -> Option<Finding> {
-    let volumes = unprotected(&unit.name, &unit.text).join(", ");
-    (!volumes.is_empty()).then(|| {
-        Finding::warning(
-            format!("{} keeps data on its machine ({volumes}), but is not pinned", unit.name),
-            "if that machine fails, the unit starts elsewhere without its data. Add Pinned=true to [X-Fleet], or \
-             Pinned=false if the data is shared or not needed, and run `corediscover fleet start --replace` on your \
-             workstation",
-            format!("corediscover fleet cat {} # prints the file to change", quote(&unit.name)),
-        )
-    })
 }
 
 #[cfg(test)]

@@ -13,10 +13,10 @@ use corediscover_agent_core::codec::RemoteError;
 use corediscover_agent_core::handle::{NoLeader, ProposeError};
 use corediscover_agent_core::large_message::LargeMessage as _;
 use corediscover_agent_core::telemetry::WriteKind;
-use corediscover_catalog::applications::strays;
 use corediscover_catalog::limits::Addition;
 use corediscover_catalog::state;
 use corediscover_catalog::state::{Catalog, Command, Holder};
+use corediscover_catalog::strays;
 use openraft::error::{ClientWriteError, RaftError};
 use tokio::time::Instant;
 

@@ -40,9 +40,12 @@ fn lose_the_machine(mkfs: &str, subnet: u8) {
     project.workstation.machines = format!("host-1,{NAME}");
     project.run(&format!(
         "sed -i '1i Host {NAME}\\nHostName {ADDRESS}\\nUser root\\nHost *' .ssh/config
-        fleetctl up --apps --servers 1 --wait 15m
-        corediscover app move db {NAME}"
+        fleetctl up --apps --servers 1 --wait 15m"
     ));
+    // The emulated machine misses heartbeats while it starts its first units, and a move would refuse it.
+    project.until_state("client", "healthy");
+    vm.shell_until("systemctl is-active app-backups", &|_| true);
+    project.run(&format!("corediscover app move db {NAME}"));
 
     let acknowledged = bank.under_load(|| {
         project.back_up();

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corediscover_agent_core::handle::{Consensus, Replica, Topic};
-use corediscover_catalog::applications::{Applications, definitions, strays};
+use corediscover_catalog::applications::{Applications, definitions};
 use corediscover_catalog::schedule::Schedule;
 use corediscover_catalog::schedule::application::RECORD_PREFIX;
 use corediscover_catalog::state::{Catalog, Command, TableCommand, TableName};
+use corediscover_catalog::strays;
 use corediscover_host::runtime::compute;
 use tokio::sync::watch;
 use tokio::time::sleep;

@@ -6,7 +6,6 @@ use corediscover_base::names::ClusterId;
 use corediscover_base::protocol;
 use corediscover_catalog::acl::{Level, SECURITY_PATH, SecurityStatus};
 use corediscover_catalog::api::{kv, txn};
-use corediscover_catalog::applications::strays;
 use corediscover_catalog::encoding::syntax;
 use corediscover_catalog::limits::prepare_changes;
 use corediscover_catalog::network::{ContainerNetwork, Join, JoinRequest, NetworkCommand, Settings};
@@ -18,6 +17,7 @@ use corediscover_catalog::state::tables::restoring::RestorePart;
 use corediscover_catalog::state::{
     Catalog, Command, KvQuery, NodeRegistration, Registration, Reply, Service, TableCommand,
 };
+use corediscover_catalog::strays;
 use corediscover_catalog::volume_backups::{
     ACCESS_PATH, AccessQuery, PATH as BACKUPS_PATH, Report as BackupReport, VolumeBackups, VolumeCommand,
 };
