@@ -261,7 +261,7 @@ fn members_keep_their_settings_and_new_machines_inherit_them() {
         unit(1)
     );
     assert!(file(1).contains("dns_port: \"8602\"\n"), "{}", file(1));
-    let (code, stdout, stderr) = site.up_these(&[0, 2], &[]);
+    let (code, stdout, stderr) = site.up_these(&[0, 2], &["--servers", "1"]);
     assert_eq!(code, 0, "{stdout}{stderr}{}", site.machines[2].read("lib/agent.log"));
     assert!(file(2).contains("dns_port: \"8601\"\n"), "{}", file(2));
     let more = "\nwarning: 1 server for 3 machines: ";
