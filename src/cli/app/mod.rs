@@ -156,7 +156,7 @@ enum ApplicationCommand {
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Back up the services that have `x-backup` now, and wait until all copies are stored.
+    /// Back up the data of services now, and wait until all copies are stored.
     Backup(backups::TakeArgs),
     /// List the backups of the services' data.
     Backups(backups::ListArgs),

@@ -76,7 +76,7 @@ pub struct ReplicaRow {
     pub reason: String,
     pub image: String,
     pub endpoints: Vec<String>,
-    /// Whether it has `x-backup`, and the machine with its data is gone.
+    /// Whether it has backups, and the machine with its data is gone.
     #[serde(skip)]
     pub needs_restore: bool,
     #[serde(flatten)]

@@ -62,7 +62,7 @@ pub fn snapshot_summary(report: &backups::Report) -> String {
     )
 }
 
-/// A line with the most data that the loss of a disk would cost; `None` if no service has `x-backup`.
+/// A line with the most data that the loss of a disk would cost; `None` if no service has backups.
 pub(crate) fn volume_summary(report: &volume_backups::Report) -> Option<String> {
     let sets: Vec<_> = report.sets.iter().filter(|(_, set)| set.declared.is_some()).collect();
     let (time, name) =

@@ -18,7 +18,7 @@ pub(crate) enum Software {
     Iptables,
     /// The userspace implementation, for a kernel without WireGuard.
     WireGuard,
-    /// Only the services with `x-backup` need it.
+    /// Only the backups of volumes need it.
     Restic,
 }
 

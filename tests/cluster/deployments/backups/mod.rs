@@ -118,7 +118,7 @@ fn database_is_restored_elsewhere_after_its_machine_is_cut_off_or_destroyed() {
     let survivors = others(&machines, first);
     let bank = Bank(survivors[0]);
 
-    let [take, list] = manual::lines("What is backed up");
+    let [take, list] = manual::lines("Defaults and settings");
     let acknowledged = bank.under_load(|| {
         project.run(&take);
         let acknowledged = bank.transfers();

@@ -76,7 +76,7 @@ impl Preparation<'_> {
         };
         let guarded = all.iter().filter(|number| systems[**number].has_ufw).map(guarded).collect();
         let adds_machines = all.iter().any(|number| self.is_new(*number));
-        // The address test leaves this port out, because a cluster without `x-backup` works without it.
+        // The address test leaves this port out, because a cluster without backups of volumes works without it.
         let backups = self.runs_applications.then_some(Port::tcp(volume_backups::PORT));
         let opened: Vec<Port> = ports.iter().copied().chain(backups).collect();
         let firewalls = Firewalls::choose(guarded, &opened, adds_machines, self.options.open_ports, output);
