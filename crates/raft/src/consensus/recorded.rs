@@ -354,7 +354,7 @@ fn cluster_ca_and_its_messages_keep_the_format_of_protocol_7() {
 #[test]
 fn heartbeat_election_and_lease_times_are_fixed_by_the_protocol() {
     let times = match protocol::CURRENT {
-        1..=15 => [130, 160, 400],
+        1..=16 => [130, 160, 400],
         later => {
             panic!("protocol {later}: check that its timeouts suit protocol {}, then add it here", later - 1)
         }
