@@ -86,7 +86,7 @@ pub(crate) fn grows_to_three_servers(site: &Site<'_>) {
     let cause = format!("from {}: no response on 8301/tcp", hosts[2]);
     assert!(code == 1 && table.is_empty() && stderr.contains(&cause), "{code}: {table}{stderr}");
     assert!(stderr.contains("error: nothing was installed"), "{stderr}");
-    let (_, stderr) = site.up(3);
+    let (_, stderr) = site.run_ok(&[&["up", "--servers", "1"], &hosts[..]].concat());
     assert!(stderr.contains("existing members keep their binary"), "{stderr}");
 
     (site.until)("the third machine joins", &mut || {

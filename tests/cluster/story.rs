@@ -44,7 +44,13 @@ pub(crate) fn import_busybox(machine: &Machine, name: &str, changes: &[&str]) {
     for program in ["sh", "httpd", "nslookup", "ping", "sleep", "mkdir", "wget", "hostname"] {
         symlink("busybox", programs.join(program)).unwrap();
     }
-    let tar = Command::new("tar").arg("-C").arg(root.path()).args(["-c", "."]).output().unwrap();
+    // All machines get the same image.
+    let tar = Command::new("tar")
+        .arg("-C")
+        .arg(root.path())
+        .args(["-c", "--mtime=@0", "--sort=name", "."])
+        .output()
+        .unwrap();
     machine.image(name, &tar.stdout, changes);
 }
 

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | [`model`] | the pure parts: the table of Compose keys, the translation into units, the plan and the rollout |
 //! | [`workstation`] | runs Compose, and reads the files that travel with an application |
-//! | [`operations`] | `deploy` and the subcommands of `app`, which work over SSH |
+//! | [`operations`] | `deploy`, `fleet replace` and the subcommands of `app`, which work over SSH |
 //! | [`container`] | creates, follows and removes a unit's container on its machine, through Docker's API |
 //! | [`relay`] | forwards the requests of the operations to a machine's agent |
 //!
@@ -27,6 +27,8 @@
 //! | the identity and generation of a volume | the scheduler's guard on that machine |
 //! | the choices about local paths, and the places of adopted data | the units of the versions, and those of the volumes' machines |
 //! | the files that were last synced into a directory | a manifest on its machine, outside the directory |
+//! | the backup policy, the registry login and the port of the previous version | the `Settings` among the rules of a version's units |
+//! | an unfinished restore or adoption | the application's cutover in the scheduler's table |
 //! | revisions, finished jobs and the lease | the KV entry `corediscover/apps/APP`, which has no secrets |
 //!
 //! # Design decisions
@@ -37,6 +39,7 @@
 //! - The units are the truth. If the KV entry disagrees with them, a command first records what runs (`model/running.rs`).
 //! - Every user of a machine can read a unit, so it has no plain digest of a file or a variable. To name the changes, a plan
 //!   reads the attachments of a running replica from its machine.
+//! - A unit with a registry login has two digests. That of its version omits the login, and the machine installs the other one.
 //! - An adoption keeps Compose's containers and networks, so undoing it only has to start them.
 //! - The lease uses compare-and-swap instead of a session, which would end with the machine that relays the requests.
 //! - Containers are created through the API, because neither a command line nor an environment file can hold every value.

@@ -124,8 +124,8 @@ pub struct Location {
     pub url: String,
     pub region: String,
     pub is_in_host_name: bool,
-    /// Whether no object has the prefix.
-    pub is_empty: bool,
+    /// The names of the objects with the prefix; `None` if there are more than a few.
+    pub names: Option<Vec<String>>,
 }
 
 impl Bucket {
@@ -145,7 +145,11 @@ impl Bucket {
 
     /// Writes a small object that only the upload's recipients can read.
     pub async fn put_encrypted(&self, name: &str, plain: &[u8], upload: &Upload) -> anyhow::Result<()> {
-        let content = encryption::encrypt(&upload.recipients, plain)?;
+        self.put_as_is(name, encryption::encrypt(&upload.recipients, plain)?).await
+    }
+
+    /// Writes a small object that is encrypted already.
+    pub async fn put_as_is(&self, name: &str, content: Vec<u8>) -> anyhow::Result<()> {
         let md5 = STANDARD.encode(Md5::digest(&content));
         self.write(name, content, &md5).await
     }
@@ -154,36 +158,43 @@ impl Bucket {
     pub async fn locate(&self) -> anyhow::Result<Location> {
         let Self { signer, prefix, .. } = self;
         let (region, base) = (signer.region().to_owned(), signer.base_url());
-        let error = match self.is_empty(signer, prefix).await {
-            Ok(is_empty) => {
+        let error = match self.few_names(signer, prefix).await {
+            Ok(names) => {
                 return Ok(Location {
                     url: format!("{base}{prefix}"),
                     region,
                     is_in_host_name: false,
-                    is_empty,
+                    names,
                 });
             }
             Err(error) => error,
         };
         let Some(other) = in_host_name(signer) else { return Err(error) };
         let prefix = format!("{}/{prefix}", signer.name());
-        let is_empty = self.is_empty(&other, &prefix).await.or(Err(error))?;
+        let names = self.few_names(&other, &prefix).await.or(Err(error))?;
         let endpoint = other.base_url().as_str().replacen(&format!("//{}.", other.name()), "//", 1);
         Ok(Location {
             url: format!("{endpoint}{}/{prefix}", other.name()),
             region,
             is_in_host_name: true,
-            is_empty,
+            names,
         })
     }
 
-    async fn is_empty(&self, signer: &rusty_s3::Bucket, prefix: &str) -> anyhow::Result<bool> {
+    async fn few_names(
+        &self,
+        signer: &rusty_s3::Bucket,
+        prefix: &str,
+    ) -> anyhow::Result<Option<Vec<String>>> {
         let mut action = signer.list_objects_v2(Some(&self.credentials));
         action.with_prefix(prefix);
         action.with_max_keys(10);
         let (_, body) = send(self.client.get(action.sign(SIGNATURE_LIFETIME))).await?;
         let page = parse_listing(&body)?;
-        Ok(page.contents.is_empty() && page.next_continuation_token.is_none_or(|token| token.is_empty()))
+        let keys = page.contents.iter().map(|object| percent_decode_str(&object.key).decode_utf8_lossy());
+        let names: Option<Vec<String>> =
+            keys.map(|key| key.strip_prefix(prefix).map(str::to_owned)).collect();
+        Ok(names.filter(|_| page.next_continuation_token.is_none_or(|token| token.is_empty())))
     }
 
     /// Makes the same kinds of requests as an upload, with a small object. The name contains `now`, because credentials that
@@ -268,7 +279,7 @@ impl Bucket {
         Ok(snapshots)
     }
 
-    async fn delete(&self, name: &str) -> anyhow::Result<()> {
+    pub async fn delete(&self, name: &str) -> anyhow::Result<()> {
         let key = format!("{}{name}", self.prefix);
         let url = self.signer.delete_object(Some(&self.credentials), &key).sign(SIGNATURE_LIFETIME);
         send(self.client.delete(url)).await.map(drop)

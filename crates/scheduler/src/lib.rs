@@ -6,6 +6,7 @@
 //! | `executor` | runs as root on each machine, and applies those decisions with systemd; its `trust` decides which units the machine accepts |
 //! | [`guard`] | checks and records the data of pinned units on their machine, and protects volumes from `docker system prune` |
 //! | [`run_files`], [`main_process`] | the files through which a unit's own processes report to the executor, and signals to a container without Docker |
+//! | [`local_image`] | finds the image of a replica that no registry has |
 //! | [`operations`] | the operator's commands: deployments, rolling updates, rollbacks, drains, pins and moves |
 //! | [`signing`], [`signature`] | sign units with SSH keys, and verify the signatures |
 //! | [`fleetctl`] | the tables of the original fleetctl |
@@ -61,6 +62,7 @@ macro_rules! injected {
 mod executor;
 pub mod fleetctl;
 pub mod guard;
+pub mod local_image;
 pub mod main_process;
 pub mod model;
 pub mod operations;

@@ -69,7 +69,7 @@ pub(crate) fn remove_status(unit: &str) -> anyhow::Result<()> {
 }
 
 /// A missing or damaged file gives `None`, because the next run writes a new one.
-pub(crate) fn read_job_runs(unit: &str) -> Option<JobRuns> {
+pub fn read_job_runs(unit: &str) -> Option<JobRuns> {
     FORMAT.decode(&read_if_there(&job_runs_directory().join(unit)).ok()??).ok()
 }
 

@@ -1,6 +1,7 @@
 //! Reads a backup into directories of this machine. It runs as root, at the request of `app restore`.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
@@ -24,12 +25,23 @@ pub struct Source {
     pub backup: Backup,
 }
 
+/// The files whose modification time was after the year 2262. restic counts nanoseconds in 64 bits, so it dates them before 1902.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Misdated {
+    pub count: u64,
+    /// The path of one of them within the data.
+    pub example: String,
+}
+
 /// Receives the events of a fetch. An error ends the fetch.
 pub trait Observer {
     /// The number of bytes of the current part that have been written.
     fn progress(&mut self, bytes: u64) -> anyhow::Result<()>;
     /// A copy has failed, and the next one is tried.
     fn skipped(&mut self, reason: &str) -> anyhow::Result<()>;
+    /// These files have lost their modification times.
+    fn misdated(&mut self, files: &Misdated) -> anyhow::Result<()>;
 }
 
 impl Source {
@@ -56,7 +68,10 @@ impl Source {
         let mut errors = Vec::new();
         for copy in self.copies() {
             match read(copy) {
-                Ok(()) => {
+                Ok(misdated) => {
+                    if misdated.count > 0 {
+                        observer.misdated(&misdated)?;
+                    }
                     fs::rename(unfinished.join(part), destination)
                         .context("cannot rename the restored data")?;
                     errors.iter().try_for_each(|error: &String| observer.skipped(error))?;
@@ -81,11 +96,18 @@ impl Source {
 }
 
 /// restic exits with status 0 if a snapshot lacks the requested files, so the result is compared with the capture.
-fn check_size(top: &Path, expected: Part) -> anyhow::Result<()> {
+fn check_size(top: &Path, expected: Part) -> anyhow::Result<Misdated> {
+    let mut misdated = Misdated::default();
     let (mut found, mut pending) = (Part::default(), vec![top.to_owned()]);
     while let Some(path) = pending.pop() {
         let metadata = fs::symlink_metadata(&path).context("the snapshot lacks the data")?;
         found.files += 1;
+        if metadata.mtime() <= i32::MIN.into() {
+            misdated = Misdated {
+                count: misdated.count + 1,
+                example: path.strip_prefix(top)?.display().to_string(),
+            };
+        }
         found.bytes += if metadata.is_file() { metadata.len() } else { 0 };
         for entry in metadata.is_dir().then(|| fs::read_dir(&path)).transpose()?.into_iter().flatten() {
             pending.push(entry?.path());
@@ -99,5 +121,5 @@ fn check_size(top: &Path, expected: Part) -> anyhow::Result<()> {
         expected.files,
         expected.bytes
     );
-    Ok(())
+    Ok(misdated)
 }

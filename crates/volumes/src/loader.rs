@@ -12,6 +12,7 @@ use corediscover_catalog::volume_backups::{RECIPE_FILE, Recipe, part_name};
 use corediscover_host::files::{MODE_PRIVATE, read_text, write_atomic};
 use corediscover_host::hint::fault;
 use corediscover_host::{program, runtime};
+use corediscover_scheduler::local_image;
 use serde::{Deserialize, Serialize};
 
 use crate::fetch::Observer;
@@ -32,6 +33,9 @@ const CLIENT_PREFIXES: [&str; 5] = ["BASH_FUNC_", "DOCKER_", "GLIBC_", "LD_", "X
 pub struct Loader {
     /// The image that runs the restore command.
     pub image: String,
+    /// The digest of an image that no registry is known to have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub content: Option<String>,
     /// The shell script that replaces the backup's own command.
     pub script: Option<String>,
 }
@@ -53,6 +57,10 @@ impl Loader {
         }
         let (program, arguments) =
             recipe.restore.split_first().context("the backup has no restore command")?;
+        let image = match &self.content {
+            Some(content) => runtime::block_on_this_thread(local_image::find(&self.image, content))?,
+            None => self.image.clone(),
+        };
         let container = format!("corediscover-restore-{:08x}", rand::random::<u32>());
         let mut command = Command::new("docker");
         command.args([
@@ -74,7 +82,7 @@ impl Loader {
         paths::space(dump)?.check_restore(fs::metadata(dump.join(DUMP_FILE))?.len())?;
         pass_variables(&mut command, &recipe.environment, &dump.join("environment"))?;
         command.arg(format!("--user={}", recipe.user));
-        command.arg(format!("--entrypoint={program}")).args(["--", &self.image]).args(arguments);
+        command.arg(format!("--entrypoint={program}")).args(["--", &image]).args(arguments);
         command.stdin(File::open(dump.join(DUMP_FILE))?);
         let output = run(command, observer).inspect_err(|_| remove_container(&container))?;
         if !output.status.success() {

@@ -117,7 +117,7 @@ impl Upload<'_> {
         let send = || {
             let (restic, repository) = self.reach(&access, place)?;
             if restic.is_absent() {
-                restic.init()?;
+                restic.init_bucket(&agent.runtime)?;
                 upkeep::bucket::make_due(&set.name)?;
             }
             self.record(repository, self.store(&restic)?)

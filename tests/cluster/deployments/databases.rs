@@ -2,6 +2,7 @@
 
 use super::project::workloads;
 use super::{Workstation, assert_has, boot, holder, main_pid, others};
+use crate::host::Host as _;
 use crate::machines::{Machine, Network, TIMEOUT};
 use crate::story::import_busybox;
 use crate::wait::eventually;
@@ -57,7 +58,7 @@ fn counter_in_a_volume_survives_a_drain_a_removal_and_the_death_of_its_machine<'
 ) -> [&'a Machine; 3] {
     operator.write("db.service", COUNTER);
     let output = operator.run("fleetctl grace 10s; fleetctl start db 2>&1");
-    assert_has(&output, "warning: db.service keeps data on its machine (dbdata)");
+    assert_has(&output, "db.service keeps data on its machine (dbdata), so it is pinned there");
     let home = holder(machines, "db");
     let [witness, spare, removed] = others(machines, home)[..] else { panic!("there are four machines") };
     let name = &home.name;
@@ -65,21 +66,14 @@ fn counter_in_a_volume_survives_a_drain_a_removal_and_the_death_of_its_machine<'
     assert_eq!(increment(home), "1");
     assert_has(&operator.expect(1, &format!("fleetctl drain --no-block {name}")), "nothing was changed");
 
-    operator.write("new.service", "[Service]\nExecStart=/bin/sleep 1d\n[X-Fleet]\nReplaces=db.service\n");
-    assert_has(&operator.expect(1, "fleetctl start new"), &format!("db.service keeps data on {name}"));
+    // The pin outlives the unit, so it returns to its data although the other machines have fewer units.
     let rule = format!("MachineMetadata=hostname={name}");
-    operator
-        .write("backup.service", &format!("{}MachineOf=db.service\n", COUNTER.replace("dbdata", "copies")));
-    let warnings = operator.run("fleetctl load backup; fleetctl unload db 2>&1; fleetctl destroy backup");
-    assert_has(&warnings, &rule);
-    assert_has(&warnings, "`corediscover fleet start --replace db.service`");
-    assert_has(&warnings, &format!("backup.service leaves data on {name} (copies)"));
-    operator.run(&format!("echo {rule} >>db.service; fleetctl start --replace db"));
-
-    operator.write("db.service", COUNTER);
-    operator.run("echo Pinned=true >>db.service; fleetctl start --replace db");
     operator.write("new.service", &format!("[Service]\nExecStart=/bin/sleep 1d\n[X-Fleet]\n{rule}\n"));
-    operator.run("fleetctl start new; echo Replaces=db.service >>new.service");
+    operator.run("fleetctl destroy db; fleetctl start new; fleetctl start db");
+    assert_eq!(holder(machines, "db").name, *name);
+
+    operator.run("echo Pinned=true >>db.service; fleetctl start --replace db");
+    operator.run("echo Replaces=db.service >>new.service");
     assert_has(&operator.expect(1, "fleetctl start --replace new"), "the new rules would stop new.service");
     operator.run("fleetctl destroy new");
     for command in ["down", "drain", "drain --partial"] {
@@ -107,8 +101,7 @@ fn counter_in_a_volume_survives_a_drain_a_removal_and_the_death_of_its_machine<'
     operator.run("fleetctl start backup");
     home.power_off();
     assert_has(&until_status(&format!("db.service waits for {name}")), "corediscover fleet unpin db.service");
-    let unpin = format!("fleetctl --machines {0} unpin db --to {0}", witness.name);
-    assert_has(&operator.expect(1, &unpin), &format!("backup.service keeps data on {name}"));
+    until_status(&format!("backup.service waits for {name}"));
     home.power_on();
     assert_eq!(increment(home), "4");
     operator.run("fleetctl destroy backup");
@@ -129,21 +122,22 @@ fn counter_in_a_volume_survives_a_drain_a_removal_and_the_death_of_its_machine<'
     [home, witness, spare]
 }
 
-/// Moves the counter as the manual describes, first with a rule and a running follower in the way.
+/// Moves the counter as the manual describes, first with a rule in the way. Its follower has data of its own.
 fn move_with_a_follower(operator: &Workstation, home: &Machine, target: &Machine) {
     operator.write("db.service", &format!("{COUNTER}Pinned=true\nMachineMetadata=hostname={}\n", home.name));
     operator.run("fleetctl start backup; fleetctl stop db; fleetctl load --replace db");
     let unpin = format!("fleetctl unpin db --to {} --force", target.name);
     assert_has(&operator.expect(1, &unpin), "db.service would stay down");
     operator.run("sed -i /MachineMetadata/d db.service; fleetctl load --replace db");
-    assert_has(&operator.expect(1, &unpin), "`corediscover fleet stop backup.service`");
 
     let file = "/var/lib/docker/volumes/dbdata/_data/count";
     let count = home.run(&["cat", file]);
     target.run(&["sh", "-c", &format!("docker volume create dbdata && echo {count} >{file}")]);
     let output = operator.run(&format!("fleetctl stop backup; {unpin} 2>&1; fleetctl start db"));
-    assert_has(&output, &format!("warning: backup.service keeps data on {}", home.name));
+    assert_has(&output, &format!("backup.service follows db.service, but stays pinned to {}", home.name));
     assert_eq!(increment(target), "7");
+    operator.run(&format!("fleetctl unpin backup --to {} --force; fleetctl start backup", target.name));
+    assert_eq!(target.shell("systemctl is-active backup"), "active");
 }
 
 /// The ids of the processes of the units below, including the one in the container.

@@ -101,7 +101,7 @@ fn units_keep_running_without_their_agent_executor_or_quorum() {
     let stopped = holder(&machines, "db");
     stopped.run(&["systemctl", "stop", "corediscover-agent"]);
     let next = until_taken_over(&machines, stopped);
-    next.until(&["corediscover", "status"], |text| text.contains("agent-stopped"));
+    next.until(&["sh", "-c", "! corediscover status"], |text| text.contains("agent-stopped"));
     let metrics: Value =
         serde_json::from_str(&next.run(&["curl", "-fsS", "http://127.0.0.1:8500/v1/agent/metrics"])).unwrap();
     let is_offline = |gauge: &&Value| {

@@ -42,7 +42,7 @@ fn failures_show_their_cause(operator: &Workstation, machine: &Machine) {
         assert_has(&errors, part);
     }
     assert!(!errors.contains(" launched on "), "{errors}");
-    assert_has(&machine.run(&["corediscover", "status"]), "\n      | hunter2");
+    assert_has(&machine.run(&["sh", "-c", "! corediscover status"]), "\n      | hunter2");
 
     let script = r#"corediscover acl policy create -name viewer -rules 'operator = "read"' >/dev/null
         token=$(corediscover acl token create -policy-name viewer | sed -n 's/^SecretID: *//p')

@@ -42,7 +42,7 @@ fn containers_communicate_encrypted_and_isolated_through_outages() {
     operator.run_ok(&[one, two], &["up", "--secure", "--proxy"]);
     status::assert_removed(one);
     documented::turn_on(&operator, &[one, two]);
-    operator.run_ok(&all, &["up"]);
+    operator.run_ok(&all, &["up", "--servers", "1"]);
     until_connected(&hosts);
 
     let workload = Workload::start(hosts);

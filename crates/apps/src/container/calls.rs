@@ -12,10 +12,10 @@ use corediscover_catalog::schedule::attachments::{BYTES_MAX, DIRECTORY};
 use corediscover_host::bounded;
 use corediscover_host::docker_client::inspect_image;
 use corediscover_host::files::read_at_most;
-use corediscover_scheduler::run_files;
+use corediscover_scheduler::{local_image, run_files};
 
 use super::data_directory::close_data_directory;
-use super::{bundles, compose_project, connect, parse, read_file, sync};
+use super::{bundles, compose_project, connect, draining, parse, read_file, sync};
 use crate::model::changes::Contents;
 use crate::model::hex_digest;
 use crate::model::local::SENT_BYTES_MAX;
@@ -55,7 +55,19 @@ pub async fn call(input: impl io::Read) -> anyhow::Result<Reply> {
             }
             reply.warnings = sync::take_warnings(checked(&application)?)?;
         }
-        Call::FindResources { resources } => reply.resources = find(resources).await?,
+        Call::FindResources { resources, contents } => reply.resources = find(resources, &contents).await?,
+        Call::FindListeners { units } => {
+            for unit in units {
+                let process =
+                    run_files::read_status(&parse(&unit)?.unit()).and_then(|status| status.run?.process);
+                // The container may exit at any time.
+                if let Some(process) = process
+                    && let Ok(listeners) = draining::listeners(&process).await
+                {
+                    reply.listeners.insert(unit, listeners);
+                }
+            }
+        }
         Call::FindProject { project } => {
             reply.containers = compose_project::find(&connect().await?, checked(&project)?).await?;
             reply.has_enabled_proxy = compose_project::has_enabled_proxy().await;
@@ -99,17 +111,20 @@ fn contents(unit: &str) -> anyhow::Result<Contents> {
     Ok(Contents { container, digests })
 }
 
-async fn find(resources: BTreeSet<Resource>) -> anyhow::Result<BTreeSet<Resource>> {
+async fn find(
+    resources: BTreeSet<Resource>,
+    contents: &BTreeMap<String, String>,
+) -> anyhow::Result<BTreeSet<Resource>> {
     let (docker, mut found) = (connect().await?, BTreeSet::new());
     for resource in resources {
-        if is_here(&docker, &resource).await {
+        if is_here(&docker, &resource, contents).await {
             found.insert(resource);
         }
     }
     Ok(found)
 }
 
-async fn is_here(docker: &Docker, resource: &Resource) -> bool {
+async fn is_here(docker: &Docker, resource: &Resource, contents: &BTreeMap<String, String>) -> bool {
     match resource {
         Resource::Path(path) | Resource::Device(path) => match fs::read_dir(path) {
             Ok(mut entries) => entries.next().is_some(),
@@ -117,6 +132,9 @@ async fn is_here(docker: &Docker, resource: &Resource) -> bool {
         },
         Resource::Address(address) => TcpListener::bind(SocketAddr::new(*address, 0)).is_ok(),
         Resource::Network(name) => docker.inspect_network(name, None).await.is_ok(),
-        Resource::Image(reference) => inspect_image(docker, reference).await.is_ok(),
+        Resource::Image(reference) => match contents.get(reference) {
+            Some(content) => local_image::find(reference, content).await.is_ok(),
+            None => inspect_image(docker, reference).await.is_ok(),
+        },
     }
 }

@@ -12,7 +12,7 @@ use corediscover_scheduler::model::run_status::{Check, MainProcess};
 use corediscover_scheduler::run_files;
 use tokio::time::{sleep, timeout};
 
-use crate::model::connections::Drain;
+use crate::model::connections::{Drain, Listeners};
 use crate::model::unit::Description;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -44,12 +44,32 @@ pub(super) async fn drain(
     }
 }
 
+/// The network namespace of a container.
+struct Namespace(File);
+
+impl Namespace {
+    fn of(process: &MainProcess) -> anyhow::Result<Self> {
+        // The check follows the opening, so the namespace cannot be that of a later process with the same id.
+        let file = File::open(format!("/proc/{}/ns/net", process.id))
+            .context("cannot open its network namespace")?;
+        anyhow::ensure!(process.is_alive(), "it has exited");
+        Ok(Self(file))
+    }
+
+    /// No word of `command` has a space.
+    async fn run(&self, command: &str) -> anyhow::Result<String> {
+        let option = format!("--net=/proc/{}/fd/{}", std::process::id(), self.0.as_raw_fd());
+        let arguments: Vec<&str> = [&option, "env", PATH].into_iter().chain(command.split(' ')).collect();
+        program::run("nsenter", &arguments, COMMAND_TIMEOUT).await
+    }
+}
+
+pub(super) async fn listeners(process: &MainProcess) -> anyhow::Result<Listeners> {
+    Ok(Listeners::of(&Namespace::of(process)?.run(LIST_SOCKETS).await?))
+}
+
 async fn finish_requests(process: &MainProcess, description: &Description) -> anyhow::Result<()> {
-    // The check follows the opening, so the namespace cannot be that of a later process with the same id.
-    let file =
-        File::open(format!("/proc/{}/ns/net", process.id)).context("cannot open its network namespace")?;
-    anyhow::ensure!(process.is_alive(), "it has exited");
-    let namespace = format!("--net=/proc/{}/fd/{}", std::process::id(), file.as_raw_fd());
+    let namespace = Namespace::of(process)?;
     let mut drain = Drain::new(description);
     until_idle(process, &namespace, &mut drain).await?;
     if description.is_in_place || description.networks.is_empty() || description.tags.is_empty() {
@@ -61,20 +81,14 @@ async fn finish_requests(process: &MainProcess, description: &Description) -> an
         let rule = format!(
             "iptables -w -I INPUT ! -i lo -p tcp --syn --dport {port} -j REJECT --reject-with tcp-reset"
         );
-        run_in(&namespace, &rule).await?;
+        namespace.run(&rule).await?;
     }
     until_idle(process, &namespace, &mut drain).await
 }
 
-async fn until_idle(process: &MainProcess, namespace: &str, drain: &mut Drain) -> anyhow::Result<()> {
-    while process.is_alive() && drain.is_busy(&run_in(namespace, LIST_SOCKETS).await?) {
+async fn until_idle(process: &MainProcess, namespace: &Namespace, drain: &mut Drain) -> anyhow::Result<()> {
+    while process.is_alive() && drain.is_busy(&namespace.run(LIST_SOCKETS).await?) {
         sleep(POLL_INTERVAL).await;
     }
     Ok(())
-}
-
-/// `namespace` is an option of nsenter. No word of `command` has a space.
-async fn run_in(namespace: &str, command: &str) -> anyhow::Result<String> {
-    let arguments: Vec<&str> = [namespace, "env", PATH].into_iter().chain(command.split(' ')).collect();
-    program::run("nsenter", &arguments, COMMAND_TIMEOUT).await
 }

@@ -46,6 +46,7 @@ pub use self::requests::serve;
 pub use self::stop::stop;
 pub use self::supervisor::run;
 use crate::model::container::{ContainerFile, FILE, FORMAT, OneOff};
+use crate::model::unit::Description;
 use crate::workstation::host_name;
 
 /// systemd limits the time of the unit's commands, so this only has to exceed any grace period.
@@ -94,10 +95,14 @@ pub async fn create(unit: &str, one_off: Option<OneOff>) -> anyhow::Result<()> {
     file.expand_templates(&name, &host_name());
     let docker = connect().await?;
     remove_with(&docker, &name).await?;
+    let assignment = installed_assignment(unit).ok();
+    let image =
+        assignment.as_ref().map_or_default(|installed| Description::parse(&installed.unit.text).image);
+    sources::choose_local_image(&image, &mut file).await?;
     sources::provide_image(&docker, &file).await?;
     sources::wait_for_networks(&docker, &file).await?;
     creation::choose_resolver(&mut file);
-    if let Ok(assignment) = installed_assignment(unit) {
+    if let Some(assignment) = assignment {
         guard::require(unit, &GuardedStores::of(unit, &assignment.unit.text))?;
     }
     sources::provide_mounts(&docker, &name, &file).await?;

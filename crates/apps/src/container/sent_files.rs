@@ -209,10 +209,13 @@ pub(super) async fn report_changes(name: &UnitName<'_>, description: &Descriptio
         let copies =
             Vec::from_iter(installed_files(name).iter().map(|sent| directory.join(copy_name(&sent.target))));
         let modified = |path: &Path| path.metadata().and_then(|found| found.modified()).ok();
-        let has_changed = |copy: &PathBuf| {
-            modified(copy) != modified(&copy.with_added_extension(ORIGINAL)) && is_changed(copy)
+        let mut times =
+            Vec::from_iter(copies.iter().map(|copy| modified(&copy.with_added_extension(ORIGINAL))));
+        // A file is read only after its time has changed.
+        let has_changed = |(copy, time): (&PathBuf, &mut _)| {
+            std::mem::replace(time, modified(copy)) != *time && is_changed(copy)
         };
-        while !copies.is_empty() && !copies.iter().any(has_changed) {
+        while !copies.is_empty() && !copies.iter().zip(&mut times).any(has_changed) {
             sleep(CHANGE_INTERVAL).await;
         }
         report(&name.unit(), |status| status.has_changed_files = !copies.is_empty());

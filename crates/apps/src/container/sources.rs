@@ -13,11 +13,13 @@ use corediscover_catalog::schedule::application::UnitName;
 use corediscover_host::docker_client::inspect_image;
 use corediscover_host::hint::fault;
 use corediscover_host::program;
+use corediscover_scheduler::local_image;
 
 use super::data_directory::close_data_directory;
 use super::ownership::owner_of;
 use super::{NOT_FOUND, TIMEOUT, has_status, images, machine_networks, sent_files};
 use crate::model::container::{ContainerFile, Membership, VolumeSettings};
+use crate::model::image::Image;
 use crate::model::local::{DATA_DIRECTORY, Owner};
 
 /// A new network reaches the machines shortly after the unit may.
@@ -33,15 +35,10 @@ pub(super) async fn provide_image(docker: &Docker, file: &ContainerFile) -> anyh
     Ok(())
 }
 
-/// Fails if the machine has lost an image that no registry is known to have. A pull by its tag could bring a stranger's image.
-pub(super) async fn require_local_image(docker: &Docker, reference: &str) -> anyhow::Result<()> {
-    if has_status(&inspect_image(docker, reference).await, NOT_FOUND) {
-        return Err(fault(
-            format!(
-                "the image {reference} was deleted from this machine, and it did not come from a registry"
-            ),
-            "load, build or pull it here again",
-        ));
+/// A pull of an image that no registry is known to have could bring a stranger's image.
+pub(super) async fn choose_local_image(image: &Image, file: &mut ContainerFile) -> anyhow::Result<()> {
+    if let Some(content) = &image.content {
+        file.create.image = Some(local_image::find(&image.reference, content).await?);
     }
     Ok(())
 }

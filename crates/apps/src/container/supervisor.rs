@@ -2,6 +2,7 @@
 //! it runs again.
 
 use std::cell::Cell;
+use std::future::pending;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use corediscover_host::hint::causes;
 use corediscover_host::process::start_ticks;
 use corediscover_host::signals::stop_request;
 use corediscover_scheduler::model::guard::GuardedStores;
-use corediscover_scheduler::model::run_status::{Check, ExitCause, MainProcess, Run, RunStatus};
+use corediscover_scheduler::model::run_status::{Check, ExitCause, MainProcess, Run, RunStatus, SERVER_AGE};
 use corediscover_scheduler::run_files::{self, ContainerRecord};
 use corediscover_scheduler::{guard, installed_assignment};
 use corediscover_volumes::update::capture_before_start;
@@ -24,7 +25,7 @@ use jiff::Timestamp;
 use nix::sys::signal::Signal;
 use tokio::time::sleep;
 
-use super::draining::drain;
+use super::draining::{drain, listeners};
 use super::output::{Attachment, catch_up};
 use super::second_writer::SecondWriters;
 use super::stop::{kill_if_running, stop_container, stop_other_writers};
@@ -60,6 +61,8 @@ struct Supervisor<'a> {
     origin: Origin,
     /// The number of restarts that operators have requested.
     requested_restarts: u64,
+    /// Whether the container has data, and was still listening on a port at [`SERVER_AGE`].
+    has_served: Cell<bool>,
     console: &'a mut dyn Console,
 }
 
@@ -81,7 +84,8 @@ pub async fn run(unit: &str, console: &mut dyn Console) -> anyhow::Result<u8> {
     };
     // A database exits with status 0 after `kill PID`, and Docker does not report that signal.
     let is_server = !supervisor.description.runs_to_completion()
-        && run_files::read_status(unit).is_some_and(|status| status.is_server(now()));
+        && (supervisor.has_served.get()
+            || run_files::read_status(unit).is_some_and(|status| status.is_server(now())));
     let is_finished = cause == ExitCause::Status(0) && supervisor.description.may_finish && !is_server;
     run_files::update_status(unit, |status| {
         status.end_run(cause, now());
@@ -109,6 +113,19 @@ pub async fn run(unit: &str, console: &mut dyn Console) -> anyhow::Result<u8> {
         | ExitCause::Stopped
         | ExitCause::StoppedWhileUnhealthy => EXIT_STOPPED,
     })
+}
+
+/// In the machine's own network, the ports of other programs would count.
+async fn notice_server(
+    process: Option<&MainProcess>,
+    description: &Description,
+    has_served: &Cell<bool>,
+) -> ! {
+    if let Some(process) = process.filter(|_| description.keeps_data() && !description.networks.is_empty()) {
+        sleep(SERVER_AGE).await;
+        has_served.set(listeners(process).await.is_ok_and(|found| !found.all.is_empty()));
+    }
+    pending().await
 }
 
 /// The unit's `ExecStopPost=` ends the record, with the container's last exit. A full disk does not prevent the run.
@@ -155,6 +172,7 @@ impl<'a> Supervisor<'a> {
             record,
             origin,
             requested_restarts: assignment.restarts,
+            has_served: Cell::new(false),
             console,
         })
     }
@@ -215,6 +233,7 @@ impl<'a> Supervisor<'a> {
                 _ = stop => {}
                 never = second_writers.kill_on_start(|line| self.console.note(line)) => never,
                 never = sent_files::report_changes(&self.name, &self.description) => never,
+                never = notice_server(process.as_ref(), &self.description, &self.has_served) => never,
             }
             is_stopping.set(true);
             if let Some(process) = &process {
@@ -257,10 +276,7 @@ impl<'a> Supervisor<'a> {
             run_files::write_container_record(&name.unit(), &self.record)?;
         }
         if existing.is_none() {
-            let has_run = run_files::read_status(&name.unit()).is_some_and(|status| status.starts > 0);
-            if has_run && self.description.image.content.is_some() {
-                sources::require_local_image(&docker, &self.description.image.reference).await?;
-            }
+            sources::choose_local_image(&self.description.image, &mut file).await?;
             sources::provide_image(&docker, &file).await?;
             // A pull can take hours.
             self.wait_for_data(&docker).await?;
@@ -281,6 +297,9 @@ impl<'a> Supervisor<'a> {
         } else {
             sync::sync_all(&name, &file)?;
             file.set_label(LABEL, &label);
+            if let Some(port) = self.description.served_port {
+                file.check_port(&name, port);
+            }
             creation::create(&docker, &name, file).await?;
         }
         Ok((docker, stores_logs))

@@ -1,4 +1,4 @@
-//! Decides from the kernel's statistics whether a container is still serving requests.
+//! Decides from the kernel's statistics whether a container is still serving requests, and on which port.
 //!
 //! The protocol is unknown, and clients keep idle connections open. A connection therefore counts as busy only if the
 //! container owes it a response, or has not delivered one yet.
@@ -6,11 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
+use serde::{Deserialize, Serialize};
+
 use super::exposure::Exposure;
 use super::unit::Description;
 
 /// A streamed response may pause for this long.
 const QUIET_MILLISECONDS: u64 = 5000;
+/// The kernel hands out the ports from here on, so a program that listens on one may get another at its next start.
+const EPHEMERAL_PORTS: u16 = 32_768;
 
 /// One socket in the output of `ss --info`.
 struct Socket<'a> {
@@ -51,6 +55,11 @@ impl<'a> Socket<'a> {
         self.local.rsplit_once(':')?.1.parse().ok()
     }
 
+    /// `ss` appends a device to the address, as in `127.0.0.53%lo:53`.
+    fn is_on_loopback(&self) -> bool {
+        ["127.", "[::1]", "[::ffff:127."].iter().any(|start| self.local.starts_with(start))
+    }
+
     fn is_from_outside(&self) -> bool {
         let ip = |text: &str| text.parse::<SocketAddr>().ok().map(|address| address.ip().to_canonical());
         ip(self.peer).is_some_and(|peer: IpAddr| !peer.is_loopback())
@@ -76,6 +85,40 @@ impl<'a> Socket<'a> {
         let [received, sent, acknowledged] = ["lastrcv", "lastsnd", "lastack"].map(|name| self.value(name));
         let is_ambiguous = received == sent && received == acknowledged && self.value("data_segs_in") > 1;
         self.state == "ESTAB" && (is_ambiguous || received.min(sent) < QUIET_MILLISECONDS)
+    }
+}
+
+/// The TCP ports on which a container can be reached.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Listeners {
+    pub all: BTreeSet<u16>,
+    /// Those that have a client, or have just had one.
+    pub used: BTreeSet<u16>,
+}
+
+impl Listeners {
+    /// `listing` is the output of `ss --no-header --tcp --all --numeric --info`.
+    pub fn of(listing: &str) -> Self {
+        let (listeners, connections): (Vec<_>, Vec<_>) =
+            Socket::all(listing).into_iter().partition(|socket| socket.state == "LISTEN");
+        let all: BTreeSet<u16> =
+            listeners.iter().filter(|socket| !socket.is_on_loopback()).filter_map(Socket::port).collect();
+        let used = connections.iter().filter(|socket| socket.is_from_outside()).filter_map(Socket::port);
+        Self { used: used.filter(|port| all.contains(port)).collect(), all }
+    }
+
+    /// The port on which the next version must listen too. If the file declares ports, it is one of those.
+    pub fn served_port(&self, declared: &BTreeSet<u16>) -> Option<u16> {
+        const GRPC: u16 = 50_051;
+        let is_lasting = |port: &u16| {
+            if declared.is_empty() {
+                *port < EPHEMERAL_PORTS || *port == GRPC
+            } else {
+                declared.contains(port)
+            }
+        };
+        self.used.iter().chain(&self.all).copied().find(is_lasting)
     }
 }
 
@@ -138,7 +181,7 @@ impl Drain {
 
 #[cfg(test)]
 mod tests {
-    use super::{Description, Drain};
+    use super::{Description, Drain, Listeners};
     use crate::model::unit::Sharing;
 
     fn drain(is_in_place: bool) -> Drain {
@@ -174,6 +217,23 @@ mod tests {
         ] {
             assert_eq!(drain(false).is_busy(&listing(socket, details)), is_busy, "{socket} {details}");
         }
+    }
+
+    #[test]
+    fn served_port_is_one_that_clients_reach_after_the_next_start_too() {
+        let port = |addresses: &str, client: &str, declared: &[u16]| {
+            let lines: String =
+                addresses.split(' ').map(|address| format!("LISTEN 0 9 {address} *:*\n")).collect();
+            Listeners::of(&(lines + client)).served_port(&declared.iter().copied().collect())
+        };
+        assert_eq!(port("127.0.0.11:39000 [::1]:80 *:41000", "", &[]), None);
+        assert_eq!(port("*:9090 0.0.0.0:3000", "", &[]), Some(3000));
+        assert_eq!(
+            port("*:9090 [::]:50051", "TIME-WAIT 0 0 10.0.0.2:50051 10.0.0.1:4000", &[]),
+            Some(50_051)
+        );
+        assert_eq!(port("*:3000 *:41000", "", &[41_000]), Some(41_000));
+        assert_eq!(port("*:3000", "", &[8080]), None);
     }
 
     #[test]

@@ -1,54 +1,14 @@
 //! Chooses the reference under which all replicas run the same image.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use corediscover_catalog::schedule::inventory::normalize_reference;
-use serde::Deserialize;
-use serde_json::{Value, json};
-
-use super::short_digest;
+pub use corediscover_scheduler::model::inspection::Inspection;
 
 /// The registry of the images that `deploy` pushes. RFC 2606 reserves the name, so no stranger can serve them.
 const PUSHED_PREFIX: &str = "app.invalid/";
 /// The repository of the tags that mark the images that were pulled for applications. A pushed image has no such path.
 pub const PULLED: &str = "app.invalid/pulled/image";
-
-/// The output of `docker image inspect`.
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct Inspection {
-    pub id: Option<String>,
-    pub repo_digests: Option<Vec<String>>,
-    /// Only containerd's image store has it.
-    pub descriptor: Option<Value>,
-    pub architecture: Option<String>,
-    #[serde(rename = "RootFS")]
-    pub root_fs: RootFs,
-    pub config: Option<ImageConfig>,
-}
-
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct RootFs {
-    pub layers: Option<Vec<String>>,
-}
-
-/// Only the keys of `volumes` are read. The other values go into a digest, exactly as Docker has printed them.
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct ImageConfig {
-    cmd: Value,
-    entrypoint: Value,
-    env: Value,
-    exposed_ports: Value,
-    healthcheck: Value,
-    labels: Value,
-    shell: Value,
-    stop_signal: Value,
-    user: Value,
-    volumes: Option<BTreeMap<String, Value>>,
-    working_dir: Value,
-}
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Image {
@@ -75,18 +35,22 @@ impl Image {
         let words =
             application.split(|one: char| !one.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
         let name = words.collect::<Vec<_>>().join("-").to_ascii_lowercase();
-        let reference = format!("{PUSHED_PREFIX}{name}:{}", content(inspection));
-        Self { reference, volumes: volumes(inspection), ..Self::unresolved(source) }
+        let reference = format!("{PUSHED_PREFIX}{name}:{}", inspection.content());
+        Self { reference, volumes: inspection.volumes(), ..Self::unresolved(source) }
     }
 
     /// An image that only machines have.
     pub fn without_registry(source: &str, inspection: &Inspection) -> Self {
-        Self { volumes: volumes(inspection), content: Some(content(inspection)), ..Self::unresolved(source) }
+        Self {
+            volumes: inspection.volumes(),
+            content: Some(inspection.content()),
+            ..Self::unresolved(source)
+        }
     }
 
     /// An image of a machine, with the digest that Docker lists for it. See [`has_local_digest`].
     pub fn on_machine(source: &str, inspection: &Inspection) -> Self {
-        let image = Self { volumes: volumes(inspection), ..Self::unresolved(source) };
+        let image = Self { volumes: inspection.volumes(), ..Self::unresolved(source) };
         let own = repository(source);
         let digests = inspection.repo_digests.as_deref().unwrap_or_default();
         let exact = digests.iter().find(|digest| own == repository(digest));
@@ -145,44 +109,6 @@ pub fn registry(reference: &str) -> Option<&str> {
 pub fn repository(reference: &str) -> &str {
     let name = reference.split('@').next().unwrap_or_default();
     name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(repository, _)| repository)
-}
-
-fn volumes(inspection: &Inspection) -> BTreeSet<String> {
-    inspection.config.iter().flat_map(|config| &config.volumes).flat_map(BTreeMap::keys).cloned().collect()
-}
-
-/// The id of an image differs between Docker's two image stores, and includes the time of the build.
-fn content(inspection: &Inspection) -> String {
-    let ImageConfig {
-        cmd,
-        entrypoint,
-        env,
-        exposed_ports,
-        healthcheck,
-        labels,
-        shell,
-        stop_signal,
-        user,
-        volumes,
-        working_dir,
-    } = inspection.config.clone().unwrap_or_default();
-    let parts = [
-        cmd,
-        entrypoint,
-        env,
-        exposed_ports,
-        healthcheck,
-        labels,
-        shell,
-        stop_signal,
-        user,
-        json!(volumes),
-        working_dir,
-        json!(inspection.root_fs.layers),
-        json!(inspection.architecture),
-    ];
-    let part = |value: &Value| if value == "" { "null\n".to_owned() } else { format!("{value}\n") };
-    short_digest(&parts.iter().map(part).collect::<String>(), 16)
 }
 
 #[cfg(test)]

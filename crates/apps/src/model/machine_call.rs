@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::adoption::ComposeContainer;
 use super::changes::Contents;
+use super::connections::Listeners;
 use super::resources::Resource;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -18,7 +19,14 @@ pub enum Call {
     /// Syncs the directories of these units again, and returns [`Reply::warnings`].
     FinishSync { application: String, units: Vec<String> },
     /// Returns [`Reply::resources`].
-    FindResources { resources: BTreeSet<Resource> },
+    FindResources {
+        resources: BTreeSet<Resource>,
+        /// The digests that the images must have, by reference.
+        #[serde(default)]
+        contents: BTreeMap<String, String>,
+    },
+    /// Returns [`Reply::listeners`].
+    FindListeners { units: Vec<String> },
     /// Returns [`Reply::containers`] and [`Reply::has_enabled_proxy`].
     FindProject { project: String },
     /// Stops containers of Compose, and keeps Docker from starting them again.
@@ -44,6 +52,8 @@ pub struct Reply {
     /// By the name of each unit that is installed.
     pub contents: BTreeMap<String, Contents>,
     pub resources: BTreeSet<Resource>,
+    /// By the name of each unit whose container runs.
+    pub listeners: BTreeMap<String, Listeners>,
     pub containers: Vec<ComposeContainer>,
     pub has_enabled_proxy: bool,
     pub missing_bundles: BTreeSet<String>,

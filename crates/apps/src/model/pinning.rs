@@ -32,6 +32,8 @@ pub struct Survey {
     pub locations: Locations,
     /// The machine from which the application is being adopted. It has all data, even that which is still empty.
     pub adopted_node: Option<String>,
+    /// Whether this command has just searched for the images. Only then is a missing one a reason to refuse.
+    pub has_resolved_images: bool,
 }
 
 #[derive(Debug, Clone)]

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::changes;
 
-/// The number of the entry's format.
-pub const FORMAT: u64 = 1;
+/// The number of the entry's newest format. See [`Record::format`].
+pub const FORMAT: u64 = 2;
 /// The number of successful revisions to which an application can return.
 pub const KEPT: usize = 5;
 const ENTRIES_MAX: usize = 10;
@@ -23,6 +23,9 @@ pub struct Record {
     /// The oldest comes first.
     pub revisions: Vec<Revision>,
     pub lease: Option<Lease>,
+    /// Whether a service has backups or a registry login.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_settings: bool,
 }
 
 /// Marks the command that is changing the application.
@@ -141,6 +144,11 @@ pub enum Condition {
 }
 
 impl Record {
+    /// A command of release 0.5 would drop those settings and ignore an unfinished restore, so such an entry has a format that it refuses.
+    pub fn format(&self) -> u64 {
+        if self.has_settings { FORMAT } else { 1 }
+    }
+
     /// The last revision that has succeeded.
     pub fn current(&self) -> Option<&Revision> {
         self.successes().next()

@@ -55,7 +55,16 @@ impl Resource {
             _ => None,
         });
         let paths = paths.map(|mount| Self::Path(mount.source.clone()));
-        description.resources.iter().cloned().chain(paths).chain(addresses.map(Self::Address)).collect()
+        let image =
+            description.image.content.as_ref().map(|_| Self::Image(description.image.reference.clone()));
+        description
+            .resources
+            .iter()
+            .cloned()
+            .chain(paths)
+            .chain(addresses.map(Self::Address))
+            .chain(image)
+            .collect()
     }
 }
 

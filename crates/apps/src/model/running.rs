@@ -97,7 +97,7 @@ impl Running {
                 services.insert(name.clone(), idle);
             }
         }
-        Target { application: application.to_owned(), services }.with_present_backups(snapshot)
+        Target { application: application.to_owned(), services }.with_present_settings(snapshot)
     }
 }
 

@@ -88,15 +88,20 @@ impl Snapshot {
             .map(|file| without_replica_rules(&file.text))
     }
 
-    /// The trusted text of a version, from the unit that stores it or else from a replica.
-    pub fn version_text<'a>(&'a self, application: &'a str, service: &str, version: &str) -> Option<&'a str> {
+    /// The trusted unit that stores a version, or else one of its replicas.
+    pub fn version_unit(&self, application: &str, service: &str, version: &str) -> Option<String> {
         let of_replica = || {
             let mut names = self.replicas(application).map(|(name, _)| name);
-            let name = names
-                .find(|name| name.service == service && self.version_of(name).as_deref() == Some(version))?;
-            self.trusted_text(&name.unit())
+            names
+                .find(|name| name.service == service && self.version_of(name).as_deref() == Some(version))
+                .map(|name| name.unit())
         };
-        self.trusted_text(&UnitName { application, service, instance: version }.unit()).or_else(of_replica)
+        let holder = UnitName { application, service, instance: version }.unit();
+        Some(holder).filter(|holder| self.trusted_text(holder).is_some()).or_else(of_replica)
+    }
+
+    pub fn version_text(&self, application: &str, service: &str, version: &str) -> Option<&str> {
+        self.trusted_text(&self.version_unit(application, service, version)?)
     }
 
     /// The version of a service that a unit has.

@@ -85,17 +85,18 @@ impl Target {
             }
             services.insert(service.clone(), stored);
         }
-        Ok(Self { application: application.to_owned(), services }.with_present_backups(snapshot))
+        Ok(Self { application: application.to_owned(), services }.with_present_settings(snapshot))
     }
 
-    /// Gives stored versions the settings of backups that their data has now, so that only a deployment changes those.
+    /// Gives stored versions their settings. Those of backups are the ones that their data has now, so that only a deployment changes them.
     #[must_use]
-    pub fn with_present_backups(mut self, snapshot: &Snapshot) -> Self {
+    pub fn with_present_settings(mut self, snapshot: &Snapshot) -> Self {
         let versions = snapshot.versions(&self.application);
         for (name, Service { state, description, .. }) in &mut self.services {
-            let holder =
-                UnitName { application: &self.application, service: name, instance: &state.version }.unit();
-            let stored = snapshot.descriptions.get(&holder).filter(|_| !snapshot.untrusted.contains(&holder));
+            let unit = snapshot.version_unit(&self.application, name, &state.version);
+            let stored = unit.and_then(|unit| snapshot.descriptions.get(&unit));
+            description.login_digest = stored.and_then(|stored| stored.login_digest.clone());
+            description.served_port = stored.and_then(|stored| stored.served_port);
             // The commands of a dump are a part of the version.
             let dump = stored.and_then(|stored| stored.backup.clone()).filter(|policy| policy.has_dump);
             let mut found: Option<Policy> = None;

@@ -3,13 +3,16 @@
 use std::collections::BTreeMap;
 
 use corediscover_catalog::schedule::application::UnitName;
+use corediscover_catalog::schedule::messages::Health;
 use corediscover_host::console::Console;
 use corediscover_host::hint::causes;
 
 use super::connection::Host;
 use super::remote::Remote;
+use crate::model::connections::Listeners;
 use crate::model::data::ChangedFile;
 use crate::model::local::sent_directory;
+use crate::model::machine_call::Call;
 use crate::model::machine_request::{Reports, Request};
 use crate::model::snapshot::Snapshot;
 use crate::model::summary::label;
@@ -44,6 +47,34 @@ pub(super) fn inspect(
     let reports =
         remote.on_nodes(&snapshot.overview, |node, host| requests.get(node).map(|one| host.containers(one)));
     reports.into_iter().filter_map(|(node, reports)| Some((node, reports?))).collect()
+}
+
+/// The ports of one replica of each selected service that an update starts first. A machine that cannot tell is ignored, because a
+/// deployment must be able to replace broken replicas.
+pub(super) fn listeners(
+    remote: &Remote<'_>,
+    application: &str,
+    snapshot: &Snapshot,
+    is_selected: impl Fn(&str) -> bool,
+) -> BTreeMap<String, Listeners> {
+    let replicas = snapshot.replicas(application).filter(|(name, description)| {
+        is_selected(name.service) && description.has_stable_addresses && !description.is_in_place
+    });
+    let mut units: BTreeMap<&String, Vec<String>> = BTreeMap::new();
+    for (name, _) in replicas {
+        let copies = snapshot.overview.units[&name.unit()].current();
+        for (node, _) in copies.filter(|(_, copy)| copy.state.health == Health::Ready) {
+            units.entry(node).or_default().push(name.unit());
+        }
+    }
+    let replies = remote.on_nodes(&snapshot.overview, |node, host| {
+        host.call(&Call::FindListeners { units: units.get(&node.to_owned())?.clone() }, &[]).ok()
+    });
+    let found = replies.into_values().flatten().flat_map(|reply| reply.listeners);
+    let found = found.filter(|(_, listeners)| !listeners.all.is_empty());
+    found
+        .filter_map(|(unit, listeners)| Some((UnitName::parse(&unit)?.service.to_owned(), listeners)))
+        .collect()
 }
 
 pub(super) fn changed_files(

@@ -106,7 +106,9 @@ pub(super) fn explain(
             name.service
         )
     } else if *is_timeout {
-        "check the service's healthcheck and the port of its route. If it needs more time, raise --wait-timeout".to_owned()
+        "check the service's healthcheck and the port of its route. Without either, it must listen where its last version did, or \
+         name its new port in `expose`. If it needs more time, raise --wait-timeout"
+            .to_owned()
     } else if overview
         .units
         .get(unit)

@@ -56,6 +56,8 @@ impl Checked {
                     let doubt = if found.is_empty() { "" } else { "possibly " };
                     found.push(format!("{doubt}variables, files or settings"));
                 }
+            } else if old.description.login_digest != new.description.login_digest {
+                found.push("registry login".to_owned());
             }
             self.differences.insert(name.clone(), found);
         }

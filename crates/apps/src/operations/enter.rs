@@ -27,6 +27,7 @@ use crate::model::running::Running;
 use crate::model::snapshot::Snapshot;
 use crate::model::stopping::stopped_services;
 use crate::model::target::Target;
+use crate::model::unit::Settings;
 
 /// The time for a machine to install a unit, which may include a pull.
 const INSTALL_WAIT: Duration = Duration::from_mins(10);
@@ -103,9 +104,10 @@ fn one_off_unit(remote: &Remote<'_>, snapshot: &Snapshot, name: UnitName<'_>) ->
         .services
         .get(name.service)
         .with_context(|| format!("the current revision has no service {}", name.service))?;
+    let settings = Settings { login_digest: service.description.login_digest.clone(), ..Settings::default() };
     let unit = SignedUnit {
         name: name.unit(),
-        text: service.text.replace("\nGlobal=true\n", "\n"),
+        text: settings.apply_to(&service.text.replace("\nGlobal=true\n", "\n")),
         ..SignedUnit::default()
     };
     let mut node = None;

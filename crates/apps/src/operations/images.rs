@@ -83,8 +83,12 @@ pub(super) struct Images<'a> {
     workstation: Workstation,
     /// The references that `fleet push` has sent.
     pushed: BTreeSet<String>,
+    /// The machines on which each service runs.
+    homes: BTreeMap<String, BTreeSet<String>>,
     /// By service.
     pub chosen: BTreeMap<String, Image>,
+    /// Whether [`Self::resolve`] has finished.
+    pub is_resolved: bool,
 }
 
 impl<'a> Images<'a> {
@@ -103,7 +107,16 @@ impl<'a> Images<'a> {
             Some((name.to_owned(), version.image.clone()))
         });
         let pushed = snapshot.overview.pushed.keys().cloned().collect();
+        let mut homes: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+        for (name, _) in snapshot.replicas(&project.name) {
+            homes
+                .entry(name.service.to_owned())
+                .or_default()
+                .extend(snapshot.overview.units[&name.unit()].copies.keys().cloned());
+        }
         Self {
+            homes,
+            is_resolved: false,
             project,
             options,
             selected,
@@ -187,6 +200,7 @@ impl<'a> Images<'a> {
             found.insert(source, image.clone());
             self.chosen.insert(name.to_owned(), image);
         }
+        self.is_resolved = true;
         Ok(())
     }
 
@@ -364,6 +378,9 @@ impl<'a> Images<'a> {
         {
             return Ok(to_push);
         }
+        // Other machines may have an older build with the same name.
+        let mut machines = Vec::from_iter(machines);
+        machines.sort_by_key(|(node, _)| self.homes.get(name).is_none_or(|homes| !homes.contains(node)));
         let mut found =
             machines.iter().filter_map(|(_, machine)| Some((*machine, machine.inspect_image(source).ok()?)));
         let platform = self.platform(name);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use corediscover_catalog::schedule::application::{UnitName, bundle_receipt};
+use corediscover_catalog::schedule::application::{RUN_PREFIX, UnitName, bundle_receipt};
 use corediscover_fleet::commands::scheduled::MoveRequest;
 use corediscover_host::console::{Console, EXIT_SUCCESS};
 use corediscover_host::hint::fault;
@@ -50,6 +50,7 @@ impl Controller<'_> {
         let (members, mut after) = (moving_order(&snapshot, &name), snapshot.clone());
         if let MoveRequest::WithData { host, .. } | MoveRequest::WithoutData { host } = request {
             check_target(&remote, &snapshot, &members, host, reporter.console)?;
+            refuse_during_run(&remote, &snapshot, &name, &members)?;
         }
         for (position, Member { unit, description }) in members.iter().enumerate() {
             let node = |unit: &str| after.overview.pins.get(unit).map(|pin| &pin.node);
@@ -89,6 +90,36 @@ impl Controller<'_> {
     }
 }
 
+/// The services would stop, and then find that a container of `app run` still uses their data.
+fn refuse_during_run(
+    remote: &Remote<'_>,
+    snapshot: &Snapshot,
+    named: &UnitName<'_>,
+    members: &[Member],
+) -> anyhow::Result<()> {
+    let moved = Vec::from_iter(members.iter().flat_map(|member| member.description.stores(named.instance)));
+    for (name, description) in
+        snapshot.units(named.application).filter(|(name, _)| name.instance.starts_with(RUN_PREFIX))
+    {
+        let mut nodes = snapshot.overview.units[&name.unit()].copies.keys();
+        let is_running = |node: &String| {
+            let state = remote
+                .machine(&snapshot.overview, node)
+                .and_then(|host| host.container_state(&name.container()));
+            state.is_ok_and(|state| state.running)
+        };
+        if description.stores(named.instance).any(|store| moved.iter().any(|other| store.overlaps(other)))
+            && nodes.any(is_running)
+        {
+            return Err(fault(
+                format!("nothing was moved, because `app run {}` is using the data", name.service),
+                "wait for that command, or interrupt it",
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// The services would stop, and then find that they cannot start on the target.
 pub(super) fn check_target(
     remote: &Remote<'_>,
@@ -109,7 +140,8 @@ pub(super) fn check_target(
     let receipts: BTreeSet<Resource> = members.iter().filter_map(receipt).collect();
     let needed: BTreeSet<Resource> =
         members.iter().flat_map(|member| Resource::all_of(&member.description)).collect();
-    let locations = remote.locations(&snapshot.overview, &receipts | &needed)?;
+    let images = Vec::from_iter(members.iter().map(|member| &member.description.image));
+    let locations = remote.locations(&snapshot.overview, &receipts | &needed, &images)?;
     if locations.missing_on(target, &receipts).next().is_some() {
         return Err(fault(
             format!("nothing was moved, because {target} lacks the application's files"),
@@ -118,11 +150,13 @@ pub(super) fn check_target(
     }
     for resource in locations.missing_on(target, &needed) {
         let reason = format!("{target} lacks {resource}, which the service uses");
-        if matches!(resource, Resource::Network(_)) {
-            return Err(fault(
-                format!("nothing was moved, because {reason}"),
-                "create it there with `docker network create`",
-            ));
+        let advice = match resource {
+            Resource::Network(_) => Some("create it there with `docker network create`"),
+            Resource::Image(_) => Some("copy the deployed image there with `docker save` and `docker load`"),
+            _ => None,
+        };
+        if let Some(advice) = advice {
+            return Err(fault(format!("nothing was moved, because {reason}"), advice));
         }
         console.note(&format!("warning: {reason}. The move copies only the data that is written"));
     }

@@ -20,6 +20,7 @@ use super::connection::{Connection, Host, not_connected};
 use super::process::Process;
 use super::unknown_application;
 use crate::model::clashes::Surroundings;
+use crate::model::image::Image;
 use crate::model::machine_call::Call;
 use crate::model::pinning::Findings;
 use crate::model::resources::{Locations, Resource};
@@ -140,14 +141,18 @@ impl<'a> Remote<'a> {
         self.connection.find_stores(overview, application, stores)
     }
 
+    /// A machine has the image of a resource only if its content is that in `images`.
     pub(super) fn locations(
         &self,
         overview: &Overview,
         resources: BTreeSet<Resource>,
+        images: &[&Image],
     ) -> anyhow::Result<Locations> {
         let mut locations = Locations::default();
         if !resources.is_empty() {
-            let call = Call::FindResources { resources };
+            let contents =
+                images.iter().filter_map(|image| Some((image.reference.clone(), image.content.clone()?)));
+            let call = Call::FindResources { resources, contents: contents.collect() };
             for (node, reply) in self.on_nodes(overview, |_, host| host.call(&call, &[])) {
                 locations.0.insert(node, reply?.resources);
             }

@@ -43,6 +43,8 @@ pub(super) struct Request {
     pub commit: String,
     pub target: Target,
     pub runs_jobs: bool,
+    /// See [`Survey::has_resolved_images`].
+    pub has_resolved_images: bool,
     /// The services to change and to wait for; `None` for all.
     pub only: Option<BTreeSet<String>>,
     pub data: DataOptions,
@@ -76,6 +78,7 @@ impl Request {
             commit: String::new(),
             target,
             runs_jobs: false,
+            has_resolved_images: false,
             only: None,
             data: DataOptions::default(),
             contents: BTreeMap::new(),
@@ -157,11 +160,14 @@ impl Checked {
     pub(super) fn place(&mut self, remote: &Remote<'_>) -> anyhow::Result<()> {
         let Self { request, plan, snapshot, warnings, .. } = self;
         let (target, adoption) = (&request.target, request.adopted());
+        let images = plan.services.iter().filter(|(_, part)| part.starts_replicas());
+        let images = Vec::from_iter(images.map(|(name, _)| &target.services[name].description.image));
         let survey = Survey {
             findings: DataCheck { remote, target, snapshot, options: &request.data, adoption }
                 .search(plan, warnings)?,
-            locations: remote.locations(&snapshot.overview, plan.resources(target, adoption.is_some()))?,
+            locations: remote.locations(&snapshot.overview, plan.resources(target), &images)?,
             adopted_node: adoption.map(|adoption| adoption.node.clone()),
+            has_resolved_images: request.has_resolved_images,
         };
         plan.place(target, snapshot, &survey).map_err(refusal)
     }
@@ -323,6 +329,11 @@ impl Checked {
             }
         }
         let origin = self.origin(remote, &driver.stored.record, previous)?;
+        let mut services =
+            [&self.request.target, &self.before].into_iter().flat_map(|one| one.services.values());
+        driver.stored.record.has_settings = services.any(|service| {
+            service.description.backup.is_some() || service.description.login_digest.is_some()
+        });
         driver.stored.record.store(self.revision.clone());
         driver.stored.save(remote)?;
         let failure = self.roll_out(driver, signed, &mut rollout)?;

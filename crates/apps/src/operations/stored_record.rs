@@ -158,9 +158,10 @@ impl StoredRecord {
         if let Some(lease) = &mut self.record.lease {
             lease.renewed = remote.process.timestamp().as_second();
         }
+        self.record.has_settings &= !self.record.revisions.is_empty();
         let (key, value) = (
             format!("{PREFIX}{}", self.application),
-            STANDARD.encode(Format::new(FORMAT).encode(&self.record)?),
+            STANDARD.encode(Format::new(self.record.format()).encode(&self.record)?),
         );
         let verb = if self.record == Record::default() { "delete-cas" } else { "cas" };
         let body =

@@ -192,7 +192,7 @@ impl Checked {
             .with_pinned_as_they_run(&self.snapshot, |service| {
                 !(*is_direct && self.may_return(service, &unsaved))
             })
-            .with_present_backups(&snapshot);
+            .with_present_settings(&snapshot);
         let target = before.fallback(&self.request.target, &kept);
         // An earlier attempt may already have replaced a service with data.
         let newer = target.services.iter().filter(|(name, service)| {

@@ -153,6 +153,8 @@ pub struct Declaration(Vec<(String, String)>);
 
 impl Declaration {
     pub const IMAGE: &'static str = "Image";
+    /// The digest of an image that no registry is known to have.
+    pub const CONTENT: &'static str = "Content";
     /// A volume or path to which the container may write.
     pub const WRITES: &'static str = "Writes";
     /// A volume or path that the container only reads.

@@ -14,6 +14,7 @@ use super::{TOLERANCE, UNIT};
 use crate::backups::Backups;
 use crate::schedule::Schedule;
 use crate::schedule::alarms::log_command;
+use crate::schedule::jobs::is_scheduled;
 use crate::schedule::messages::Health;
 use crate::schedule::overview::Alarm;
 use crate::schedule::rows::{Phase, Presence};
@@ -182,8 +183,9 @@ impl Check<'_> {
         let duration = stored.last_attempt.as_ref().map_or(0, |attempt| attempt.seconds);
         let limit = 2 * (i64::from(policy.interval_seconds) + i64::from(duration)) + TOLERANCE;
         let last = newest.filter(|time| *time <= now + TOLERANCE).unwrap_or_default().max(stored.since);
-        // A dump needs the running service.
+        // A dump needs the running service, and a job has no data before its first run.
         let is_idle = self.schedule.transfer_of(unit).is_some()
+            || (is_scheduled(unit) && stored.last_attempt.is_none())
             || (policy.has_dump && self.schedule.units[unit].desired != Phase::Launched);
         alarm("a backup is overdue", log_command(UNIT, node)).filter(|_| now - last > limit && !is_idle)
     }

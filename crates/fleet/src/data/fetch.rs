@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result};
 use corediscover_catalog::volume_backups::part_name;
 use corediscover_host::hint::fault;
 use corediscover_scheduler::model::unit_data::Store;
-use corediscover_volumes::fetch::{Observer, Source};
+use corediscover_volumes::fetch::{Misdated, Observer, Source};
 use corediscover_volumes::inherited::Inheritance;
 use corediscover_volumes::loader::Loader;
 use corediscover_volumes::model::DUMP_PART;
@@ -54,6 +54,7 @@ pub enum FetchEvent {
     Skipped(String),
     /// A directory above the data was missing. Only a machine without [`Machine::missing_parents`] sends this.
     Created(String),
+    Misdated(Misdated),
 }
 
 impl Machine {
@@ -115,6 +116,10 @@ impl Observer for Printer {
 
     fn skipped(&mut self, reason: &str) -> Result<()> {
         print(&FetchEvent::Skipped(reason.to_owned()))
+    }
+
+    fn misdated(&mut self, files: &Misdated) -> Result<()> {
+        print(&FetchEvent::Misdated(files.clone()))
     }
 }
 

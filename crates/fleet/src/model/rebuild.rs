@@ -175,16 +175,16 @@ pub(crate) fn missing_supplies(saved: &Schedule, overview: &Overview) -> Vec<Str
         let label =
             app.as_ref().map_or_else(|| name.clone(), |app| format!("{}/{}", app.application, app.service));
         if let Some(pin) = overview.pins.get(name).filter(|pin| pin.problem.is_some()) {
+            let by_hand =
+                format!("data on one machine, and then run `{}`", accept_data_command(name, "HOST"));
             let remedy = match sets.iter().find(|set| set.units.contains(name)) {
                 Some(DeclaredSet { name: set, .. }) => format!(
-                    "Choose a backup in `corediscover app -p {0} backups`, and run `corediscover app -p {0} restore {1} --at ID`",
+                    "Choose a backup in `corediscover app -p {0} backups`, and run `corediscover app -p {0} restore {1} --at ID`. \
+                     If none is left, restore the {by_hand}",
                     set.application(),
                     set.arguments()
                 ),
-                None => format!(
-                    "Restore the data on one machine, and then run `{}`",
-                    accept_data_command(name, "HOST")
-                ),
+                None => format!("Restore the {by_hand}"),
             };
             steps.push(format!("{label} waits for its data, which was on {}. {remedy}", pin.node));
         }

@@ -23,6 +23,8 @@ use super::logins::{self, LOGINS, RootSettings};
 const STAGED: &str = ".staged";
 /// Has a file with the digest of each complete unit directory.
 const DIGESTS: &str = ".digests";
+/// The file in a directory of logins with the digest that the attachments would have without them.
+const FILES_DIGEST: &str = "files.digest";
 /// The limits allow two versions of each unit on a full machine. Only the space in use takes memory.
 const MOUNT_OPTIONS: &str = "mode=0700,nosuid,nodev,size=1g,nr_inodes=256k";
 const MOUNT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -76,6 +78,8 @@ impl FileStore {
             let directory = self.root.join(LOGINS).join(digest);
             create(&directory, 0o700)?;
             logins::install(&directory, &attachments.logins, &RootSettings::read())?;
+            let files = Attachments { logins: BTreeMap::new(), ..attachments.clone() };
+            write_atomic(&directory.join(FILES_DIGEST), files.digest().as_bytes(), MODE_PRIVATE)?;
         }
         write_atomic(&staging.join("digest"), digest.as_bytes(), MODE_PRIVATE)?;
         self.staged.insert(unit.to_owned(), digest.to_owned());
@@ -88,12 +92,20 @@ impl FileStore {
             return Ok(());
         }
         self.staged.remove(unit);
+        let files_of = |digest: &str| fs::read(self.root.join(LOGINS).join(digest).join(FILES_DIGEST)).ok();
+        let old = self.installed.get(unit).and_then(|old| files_of(old));
+        // A container that keeps running with a new login has mounted the present files.
+        let has_other_files = old.is_none() || old != files_of(digest);
         self.installed.remove(unit);
         let (directory, marker) = (self.root.join(unit), self.root.join(DIGESTS).join(unit));
-        // The digest is removed first and added last, so that a crash never leaves it next to other files.
-        remove(&marker)?;
-        remove(&directory)?;
-        for (name, target) in [("files", directory), ("digest", marker)] {
+        if has_other_files {
+            // The digest is removed first and added last, so that a crash never leaves it next to other files.
+            remove(&marker)?;
+            remove(&directory)?;
+        }
+        for (name, target) in
+            has_other_files.then_some(("files", directory)).into_iter().chain([("digest", marker)])
+        {
             fs::rename(self.root.join(STAGED).join(unit).join(name), &target)
                 .with_context(|| format!("cannot create {}", target.display()))?;
         }
@@ -195,7 +207,7 @@ pub(super) async fn remove_all(root: &Path) -> anyhow::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use corediscover_catalog::schedule::attachments::Content;
+    use corediscover_catalog::schedule::attachments::{Content, Login};
 
     use super::*;
 
@@ -213,6 +225,39 @@ mod tests {
         let attachments = Attachments { salt: "s".repeat(32).into(), files, ..Attachments::default() };
         store.stage(UNIT, &attachments.digest(), &attachments)?;
         Ok([(UNIT.to_owned(), attachments.digest())].into())
+    }
+
+    #[test]
+    fn new_login_leaves_the_mounted_files_in_place() {
+        let parent = tempfile::tempdir().unwrap();
+        let (root, own) = (parent.path().join("files"), parent.path().metadata().unwrap());
+        let mut store = FileStore::open(&root);
+        let mut install = |content: &'static str, password: &str| {
+            let file = AttachedFile {
+                content: Content(content.into()),
+                mode: 0o400,
+                owner: own.uid(),
+                group: own.gid(),
+            };
+            let attachments = Attachments {
+                salt: "s".repeat(32).into(),
+                files: [("env".to_owned(), file)].into(),
+                logins: [(
+                    "a.test".to_owned(),
+                    Login { username: "a".to_owned(), password: password.into() },
+                )]
+                .into(),
+            };
+            store.stage(UNIT, &attachments.digest(), &attachments).unwrap();
+            store.activate(UNIT, &attachments.digest()).unwrap();
+            assert!(FileStore::open(&root).has(UNIT, &attachments.digest()));
+        };
+        install("old", "first");
+        let mounted = File::open(root.join(UNIT).join("env")).unwrap();
+        install("old", "second");
+        assert_eq!(mounted.metadata().unwrap().nlink(), 1);
+        install("new", "second");
+        assert_eq!(fs::read(root.join(UNIT).join("env")).unwrap(), b"new");
     }
 
     #[test]

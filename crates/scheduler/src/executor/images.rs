@@ -18,6 +18,7 @@ use tokio::time::{sleep, timeout};
 
 use super::image_list::{ImageList, has_id};
 use super::jobs::query;
+use crate::local_image;
 use crate::model::attach::seal::digest_of;
 use crate::model::executor::{Availability, Image, ImageRequest};
 
@@ -35,6 +36,12 @@ pub(super) struct Puller {
     pub(super) environment: Vec<String>,
     /// The file that shows that the machine has the unit's bundles. Like a pushed image, they cannot be pulled.
     pub(super) receipt: Option<PathBuf>,
+    /// The digest of a replica's image that no registry is known to have.
+    pub(super) content: Option<String>,
+}
+
+pub(super) fn content_of(unit: &SignedUnit) -> Option<String> {
+    Declaration::read(&unit.name, &unit.text)?.get(Declaration::CONTENT).map(str::to_owned)
 }
 
 pub(super) fn receipt_of(unit: &SignedUnit) -> Option<PathBuf> {
@@ -94,6 +101,9 @@ impl Puller {
     /// Fails for a pushed image that the machine lacks. A registry could have a stranger's image with the same name.
     async fn needs_pull(&self, image: &Image, even_if_present: bool) -> anyhow::Result<bool> {
         let Image { engine, reference, .. } = image;
+        if let Some(content) = &self.content {
+            return Ok(local_image::find(reference, content).await.is_err());
+        }
         let id = image_id(engine, reference).await;
         let would_pull = even_if_present || id.is_none();
         if would_pull {
@@ -127,6 +137,9 @@ impl Puller {
 
     /// An image that the machine already has needs no registry.
     async fn pull(&self, image: &Image) -> anyhow::Result<()> {
+        if self.content.is_some() {
+            return Err(local_image::missing(&image.reference));
+        }
         tracing::info!("pulling {}", image.reference);
         let variables = self.environment.iter().map(String::as_str);
         let line: Vec<&str> = variables.chain([image.engine.as_str(), "pull", &image.reference]).collect();

@@ -300,7 +300,8 @@ impl<'a> Machine<'a> {
             let assignment = self.checked.as_ref().and_then(|checked| checked.assignments.get(&request.unit));
             let environment = assignment.map_or_default(|next| logins::environment(&next.unit));
             let receipt = assignment.and_then(|next| super::images::receipt_of(&next.unit));
-            Puller { list: self.image_list.clone(), environment, receipt }
+            let content = assignment.and_then(|next| super::images::content_of(&next.unit));
+            Puller { list: self.image_list.clone(), environment, receipt, content }
         };
         self.images.run_only(self.executor.image_requests(), |request| puller(&request).obtain(request));
         let due = self.executor.preparations(self.began.elapsed());

@@ -9,6 +9,7 @@ pub mod companions;
 pub mod executor;
 pub mod forecast;
 pub mod guard;
+pub mod inspection;
 pub mod job_runs;
 pub mod liveness;
 mod mounts;

@@ -1,11 +1,14 @@
 //! The state that a unit's own processes report to the executor: the guard's result, and the runs of a container.
 
 use std::fmt;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 /// Crashes belong to one series if the run between them is shorter than this. It also bounds the delays below.
 const SERIES_SECONDS: i64 = 600;
+/// A container that has served for this long is a server and not a script.
+pub const SERVER_AGE: Duration = Duration::from_secs(SERIES_SECONDS.unsigned_abs());
 /// How long a container stays unhealthy before its first restart. Each further restart doubles it.
 const UNHEALTHY_SECONDS: i64 = 10;
 
@@ -177,7 +180,7 @@ impl RunStatus {
         (uptime < SERIES_SECONDS.min(2 * exit.run_seconds)).then_some(exit.cause)
     }
 
-    /// Whether the container has passed its healthcheck for so long that it is a server and not a script.
+    /// Whether the container has passed its healthcheck for [`SERVER_AGE`].
     pub fn is_server(&self, now: i64) -> bool {
         matches!(self.run, Some(Run { check: Check::Healthy { since }, .. }) if now - since >= SERIES_SECONDS)
     }

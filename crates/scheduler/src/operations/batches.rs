@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use corediscover_catalog::schedule::attachments::BYTES_MAX;
 use corediscover_catalog::schedule::change::Change;
 
-use crate::model::attach::seal::digest_of;
+use crate::model::attach::seal::stored_digest_of;
 
 /// Half of the limit for a request in agents that do not support attachments.
 const CHANGE_BYTES_MAX: usize = 256 << 10;
@@ -33,7 +33,7 @@ pub(super) fn split(changes: Vec<Change>) -> serde_json::Result<Vec<Vec<Change>>
     let (mut requests, mut batch) = (Vec::new(), Batch::default());
     for change in others {
         if let Change::Put(submission) = &change
-            && let Some(digest) = digest_of(&submission.unit.text)
+            && let Some(digest) = stored_digest_of(&submission.unit.text)
             && let Some(attach) = attachments.get(&digest)
             && !batch.digests.contains(&digest)
         {

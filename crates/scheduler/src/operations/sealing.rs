@@ -6,7 +6,7 @@ use std::sync::Arc;
 use corediscover_base::secret::Secret;
 use corediscover_base::unit_file::template_of;
 use corediscover_catalog::acl::{Level, SecurityStatus};
-use corediscover_catalog::schedule::attachments::Attachments;
+use corediscover_catalog::schedule::attachments::{Attachments, Login};
 use corediscover_catalog::schedule::overview::NAMES_MAX;
 use corediscover_catalog::schedule::rows::SignedUnit;
 use corediscover_host::console::Console;
@@ -14,7 +14,7 @@ use corediscover_host::hint::causes;
 
 use super::cluster::Cluster;
 use super::transport::Request;
-use crate::model::attach::seal::{digest_of, seal, unseal};
+use crate::model::attach::seal::{digest_of, seal, stored_digest_of, unseal};
 
 /// Seals the units of one command.
 #[derive(Default)]
@@ -48,7 +48,7 @@ impl Sealer {
         Ok(sealer)
     }
 
-    /// The text to sign. A salt is reused only for the same content, so an old salt reveals nothing about new secrets.
+    /// The text to sign. A salt is reused only for the same attachments, so an old salt reveals nothing about new secrets.
     pub fn seal(
         &mut self,
         name: &str,
@@ -82,9 +82,23 @@ impl Sealer {
         Ok(seal(text, &digest))
     }
 
+    /// The digest of a sealed text's files together with these logins, or `None` without any. The text stays as it is.
+    pub fn add_logins(
+        &mut self,
+        text: &str,
+        logins: BTreeMap<String, Login>,
+    ) -> anyhow::Result<Option<String>> {
+        let Some(files) = self.attachments(text).filter(|_| !logins.is_empty()) else { return Ok(None) };
+        let all = Attachments { logins, ..Arc::unwrap_or_clone(files) };
+        all.check().map_err(anyhow::Error::msg)?;
+        let digest = all.digest();
+        self.sealed.insert(digest.clone(), Arc::new(all));
+        Ok(Some(digest))
+    }
+
     /// The attachments of a text that this command has sealed.
     pub fn attachments(&self, text: &str) -> Option<Arc<Attachments>> {
-        self.sealed.get(&digest_of(text)?).cloned()
+        self.sealed.get(&stored_digest_of(text)?).cloned()
     }
 }
 

@@ -7,7 +7,7 @@ use corediscover_catalog::schedule::application::PROGRAM;
 /// end a backup before it ends a service.
 pub fn text() -> String {
     format!(
-        "# Written by `corediscover deploy` for the services with x-backup.
+        "# Written by `corediscover deploy` for the services with data.
 [Unit]
 Description=corediscover backups: takes and holds the backups of volumes
 After=docker.service

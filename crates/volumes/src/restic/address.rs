@@ -39,7 +39,10 @@ pub(crate) struct Address {
     authorities: Option<NamedTempFile>,
     /// Whether the repository is in the bucket of another cluster.
     pub is_foreign: bool,
-    pub(super) is_absent: bool,
+    /// If the bucket lacks the repository, the keys that an interrupted creation has left there.
+    pub(super) leftovers: Option<Vec<String>>,
+    /// The repository's prefix in a bucket.
+    pub(super) bucket: Option<Bucket>,
 }
 
 impl Address {
@@ -110,7 +113,8 @@ impl Address {
     }
 
     async fn in_bucket(upload: &Upload, set: &SetName, lineage: &str) -> anyhow::Result<Self> {
-        let found = Bucket::open(upload, &format!("volumes/{lineage}/{set}")).await?.locate().await?;
+        let bucket = Bucket::open(upload, &format!("volumes/{lineage}/{set}")).await?;
+        let found = bucket.locate().await?;
         let lookup = if found.is_in_host_name { "dns" } else { "path" };
         Ok(Self {
             repository: format!("s3:{}", found.url.trim_end_matches('/')).into(),
@@ -121,7 +125,8 @@ impl Address {
             credentials: Some(upload.clone()),
             authorities: upload.ca.as_deref().map(temporary_file).transpose()?,
             is_foreign: false,
-            is_absent: found.is_empty,
+            leftovers: found.names.filter(|names| names.iter().all(|name| name.starts_with("keys/"))),
+            bucket: Some(bucket),
         })
     }
 

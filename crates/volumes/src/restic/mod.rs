@@ -10,7 +10,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use corediscover_base::secret::Secret;
 use corediscover_catalog::volume_backups::{Access, Backup, SetName};
+use corediscover_host::files::read_if_there;
 use serde::Deserialize;
+use tokio::runtime::Handle;
 
 pub(crate) use self::address::{Address, Purpose, upload_password};
 pub(crate) use self::process::Failure;
@@ -113,10 +115,31 @@ impl Restic {
         }
     }
 
-    /// Whether the bucket has no object of this repository. restic reports any error as a missing repository, and the `init`
+    /// Whether the bucket lacks this repository. restic reports any error as a missing repository, and the `init`
     /// of version 0.14 would then replace the key of an existing one.
     pub(crate) fn is_absent(&self) -> bool {
-        self.address.is_absent
+        self.address.leftovers.is_some()
+    }
+
+    /// Creates the repository of a bucket locally, and uploads its two files. The `init` of restic 0.14 fails with credentials
+    /// that are restricted to a prefix, because it looks up the bucket itself.
+    pub(crate) fn init_bucket(&self, runtime: &Handle) -> anyhow::Result<()> {
+        let bucket = self.address.bucket.as_ref().context("the repository is not in a bucket")?;
+        // restic could open such a key, which does not fit the new repository.
+        self.address.leftovers.iter().flatten().try_for_each(|key| runtime.block_on(bucket.delete(key)))?;
+        let directory =
+            tempfile::tempdir_in(paths::state("tmp")?).context("cannot create a temporary directory")?;
+        let (program, password) = (self.program.clone(), self.password.clone());
+        Self { program, password, address: Address::local(directory.path()) }.init()?;
+        let keys =
+            paths::names_in(&directory.path().join("keys")).into_iter().map(|name| format!("keys/{name}"));
+        for name in keys.chain(["config".to_owned()]) {
+            let content = read_if_there(&directory.path().join(&name))?;
+            runtime.block_on(
+                bucket.put_as_is(&name, content.with_context(|| format!("restic has written no {name}"))?),
+            )?;
+        }
+        Ok(())
     }
 
     pub(crate) fn init(&self) -> anyhow::Result<()> {

@@ -6,6 +6,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
+use corediscover_catalog::schedule::jobs::is_scheduled;
 use corediscover_catalog::schedule::rows::Phase;
 use corediscover_catalog::volume_backups::{BackupSet, DeclaredSet, Policy, SetName};
 use corediscover_host::clock;
@@ -13,6 +14,7 @@ use corediscover_scheduler::model::run_status::Check;
 use corediscover_scheduler::{installed_assignments, run_files};
 
 use super::{ErrorLog, Service};
+use crate::capture::Sources;
 use crate::model::timing::LastAttempt;
 use crate::round::{Member, Occasion, Round};
 use crate::update;
@@ -48,7 +50,13 @@ impl LocalSet {
         let is_up = status
             .run
             .is_some_and(|run| run.check != Check::Starting && clock::now() - run.started >= STARTED_SECONDS);
-        self.is_launched && !status.is_finished && !is_up
+        self.is_launched && !status.is_finished && !is_up && !is_scheduled(&self.declared.unit)
+    }
+
+    /// Whether it belongs to a scheduled job whose first run will create the data.
+    fn awaits_first_run(&self) -> bool {
+        let unit = &self.declared.unit;
+        is_scheduled(unit) && run_files::read_job_runs(unit).is_none() && Sources::of(&self.declared).is_err()
     }
 }
 
@@ -83,7 +91,7 @@ impl Worker {
         let is_due = last.is_none_or(|last| last.is_due(row, policy.interval_seconds, clock::now()))
             || self.policy != *policy;
         // A dump needs the running service, whose data does not change while it is stopped.
-        let is_due = is_due && (local.is_launched || !policy.has_dump);
+        let is_due = is_due && (local.is_launched || !policy.has_dump) && !local.awaits_first_run();
         let mut must_wait = || {
             local.is_starting() && self.due_since.get_or_insert_with(Instant::now).elapsed() < START_TIMEOUT
         };
@@ -158,7 +166,7 @@ impl Workers {
     fn captured_with(&self, first: &LocalSet) -> Vec<SetName> {
         let is_new = |local: &LocalSet| {
             self.idle.get(&local.declared.name).is_some_and(|worker| worker.member.last.is_none())
-                && local.is_starting()
+                && (local.is_starting() || local.awaits_first_run())
         };
         let joins = |other: &&LocalSet| {
             other.declared.name == first.declared.name

@@ -1,10 +1,10 @@
 //! Data that no key of a file names is kept too, and idle data costs nothing.
 
-use std::time::Duration;
+use serde_json::Value;
 
 use crate::deployments::postgres::database::{IMAGE, import_image};
 use crate::deployments::project::{Project, container_of, field_has, inspect, until_reported};
-use crate::deployments::{assert_has, boot};
+use crate::deployments::{assert_has, boot, others};
 use crate::host::Host as _;
 use crate::machines::{Machine, Network, TIMEOUT};
 use crate::wait::eventually;
@@ -17,7 +17,8 @@ services:
   idle: {{<<: *idle, volumes: ['data:/data'], x-backup: {{every: 10s, pause: 1m}}}}
   sqlite: {{<<: *idle, volumes: ['./app.db:/app.db']}}
   notes: {{<<: *idle, volumes: ['./notes.txt:/notes.txt']}}
-volumes: {{data: {{}}}}
+  report: {{<<: *idle, volumes: ['reports:/reports'], command: [sh, -c, 'echo run >>/reports/log'], x-schedule: '@yearly'}}
+volumes: {{data: {{}}, reports: {{}}}}
 "
     )
 }
@@ -31,10 +32,12 @@ fn unlisted_data_stays_with_its_service_and_idle_data_needs_no_backup() {
     project.form_cluster();
     project.run(r"printf 'SQLite format 3\0rows\n' >app.db && echo first >notes.txt");
     project.deploy(&compose(1));
-    idle_data_gets_no_new_backup(&project);
+    idle_data_gets_no_new_backup(&project, project.home("idle", &machines));
     docker_stop_keeps_a_service_with_data_stopped(&project, project.home("idle", &machines));
     changed_files_survive_a_drain(&project, &machines);
     unit_with_a_volume_is_pinned(&project);
+    data_of_a_scheduled_job_is_restored(&project, project.home("report", &machines));
+    move_is_refused_while_a_command_uses_the_data(&project, &machines);
 
     project.run("corediscover app exec idle sh -c 'echo 2 >/data/file'");
     project.write(&compose(2));
@@ -47,7 +50,7 @@ fn unlisted_data_stays_with_its_service_and_idle_data_needs_no_backup() {
     });
 }
 
-fn idle_data_gets_no_new_backup(project: &Project) {
+fn idle_data_gets_no_new_backup(project: &Project, home: &Machine) {
     let ids = || {
         Vec::from_iter(
             project.backups().into_iter().filter(|row| row["service"] == "idle").map(|row| row["id"].clone()),
@@ -55,10 +58,11 @@ fn idle_data_gets_no_new_backup(project: &Project) {
     };
     project.run("corediscover app exec idle sh -c 'echo 1 >/data/file'");
     // A file that was changed shortly before a capture is copied once more.
-    let settled = eventually(TIMEOUT, "three intervals pass without a backup", || {
+    let settled = eventually(TIMEOUT, "an attempt finds the data unchanged", || {
         let before = ids();
-        std::thread::sleep(Duration::from_secs(30));
-        Some(ids()).filter(|after| !before.is_empty() && *after == before)
+        let status: String = home.shell("corediscover status --json || true").split_whitespace().collect();
+        let is_confirmed = |id: &Value| status.contains(&format!(r#""UnchangedSince":{id}"#));
+        (before.iter().any(is_confirmed) && before == ids()).then_some(before)
     });
     project.run("corediscover app exec idle sh -c 'echo changed >/data/file'");
     eventually(TIMEOUT, "a change is backed up", || (ids() != settled).then_some(()));
@@ -97,4 +101,39 @@ fn unit_with_a_volume_is_pinned(project: &Project) {
         &project.run("fleetctl submit --replace store.service 2>&1; fleetctl destroy store 2>&1"),
         "pinned",
     );
+}
+
+fn data_of_a_scheduled_job_is_restored(project: &Project, home: &Machine) {
+    const RUN: &str = "systemctl start app.shop.report@cron-1.service && cat /var/lib/docker/volumes/shop_reports/_data/log";
+    assert!(
+        !home.shell("corediscover status || true").contains("shop/report"),
+        "no backup is due before the first run"
+    );
+    assert_eq!(home.shell(RUN), "run");
+    project.run("corediscover app backup report");
+    assert_eq!(
+        home.shell(&format!("echo mistake >/var/lib/docker/volumes/shop_reports/_data/log; {RUN}")),
+        "mistake\nrun"
+    );
+    let id = project
+        .backups()
+        .into_iter()
+        .rfind(|row| row["service"] == "report" && row["manual"] == true)
+        .unwrap()["id"]
+        .clone();
+    project.run(&format!("corediscover app restore report --yes --at {id}"));
+    assert_eq!(home.shell(RUN), "run\nrun");
+}
+
+fn move_is_refused_while_a_command_uses_the_data(project: &Project, machines: &[Machine]) {
+    let home = project.home("idle", machines);
+    let (process, target) = (inspect(home, "app.shop.idle.1", "State.Pid"), &others(machines, home)[0].name);
+    let output = project.run(&format!(
+        "corediscover app run idle sh -c 'echo ready; until [ -e /data/done ]; do sleep 0.2; done' >run.log </dev/null &
+        until grep -q ready run.log; do sleep 0.2; done
+        corediscover app move idle {target} 2>&1 || true
+        corediscover app exec idle sh -c ': >/data/done'; wait"
+    ));
+    assert_has(&output, "nothing was moved, because `app run idle` is using the data");
+    assert_eq!(inspect(home, "app.shop.idle.1", "State.Pid"), process);
 }

@@ -10,7 +10,7 @@ use super::bank::{self, Bank};
 use super::faults::FREEZER;
 use super::{BY_REQUEST, deploy_bank, holders};
 use crate::deployments::boot;
-use crate::deployments::postgres::database::{IMAGE, SETTINGS, archive};
+use crate::deployments::postgres::database::{ARCHIVE, IMAGE, SETTINGS};
 use crate::host::Host as _;
 use crate::machines::Network;
 use crate::matrix::virtual_machine::guest::VirtualMachine;
@@ -59,7 +59,7 @@ fn lose_the_machine(mkfs: &str, subnet: u8) {
 
     project.deploy(&bank::compose("{every: 10s, pause: 20s}"));
     vm.shell(&format!(
-        "{FREEZER}; until is_frozen; do :; done; kill -STOP $(systemctl show --value -p MainPID app-backups)"
+        "{FREEZER}; until is_frozen; do : >{VOLUMES}/shop_data/_data/hot; done; kill -STOP $(systemctl show --value -p MainPID app-backups)"
     ));
     // The write succeeds only if systemd has thawed the database.
     bank.transfer();
@@ -81,7 +81,7 @@ fn boot_blank(mkfs: &str, directory: &Path) -> VirtualMachine {
     }
     let _seed = Process::start("busybox", &["httpd", "-f", "-p", &format!("{GATEWAY}:80")], directory);
     let vm = VirtualMachine::boot_with_disks(&format!("ds=nocloud;s=http://{GATEWAY}/"), &[&disk]);
-    vm.write("/root/image.tar", &archive());
+    vm.write("/root/image.tar", &ARCHIVE);
     let [variables, command] = SETTINGS;
     vm.shell(&format!(
         "systemctl stop docker.socket docker && mount /dev/vdb {VOLUMES} && systemctl start docker \

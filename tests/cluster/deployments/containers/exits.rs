@@ -5,6 +5,7 @@ use crate::deployments::assert_has;
 use crate::deployments::project::{Project, container_of, field_has, inspect, until_reported};
 use crate::host::Host as _;
 use crate::machines::{Machine, Network, WITH_NEEDRESTART};
+use crate::story::import_busybox;
 use crate::wait::print_panics_at_once;
 
 /// Boots one machine that has needrestart.
@@ -104,7 +105,7 @@ fn late_crash_is_rolled_back(project: &Project, machine: &Machine) {
 
 fn failed_start_replaces_the_cause_of_a_crash(project: &Project, machine: &Machine) {
     const PRUNED: &str = "localhost/pruned:1";
-    machine.run(&["docker", "tag", IMAGE, PRUNED]);
+    import_busybox(machine, PRUNED, &["ENV NAME=pruned"]);
     project.deploy(&format!(
         "name: pruned
 services:
@@ -113,10 +114,12 @@ services:
     let container = container_of(&project.replicas("web")[0]);
     machine.try_run(&["docker", "exec", &container, "sh", "-c", "touch /crash"]);
     project.until("web", |row| field_has(row, "reason", "status 3"));
-    machine.shell(&format!("docker rmi --force {PRUNED} && docker rm --force {container}"));
+    // Docker removes an image only while its container is stopped.
+    machine.shell_until(&format!("docker rmi --force {}", inspect(machine, &container, "Image")), &|_| true);
+    machine.shell(&format!("docker rm --force {container}"));
     project.until("web", |row| field_has(row, "reason", "cannot be started"));
     until_reported(machine, "it did not come from a registry");
-    machine.run(&["docker", "tag", IMAGE, PRUNED]);
+    import_busybox(machine, PRUNED, &["ENV NAME=pruned"]);
     project.until_state("web", "healthy");
     project.run("corediscover app rm");
 }

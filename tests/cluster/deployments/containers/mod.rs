@@ -3,6 +3,7 @@
 mod exits;
 mod health;
 mod images;
+mod listening;
 mod paths;
 mod volumes;
 

@@ -80,6 +80,11 @@ fn files_keep_their_metadata_through_a_move_a_restore_and_a_copy() {
     assert_eq!(describe(second, ""), expected, "after the restore");
 
     copy_keeps_what_the_manual_promises(&project, second);
+
+    second.shell(&format!("touch --date=2350-01-01 {VOLUME}/late"));
+    let output = project.run("corediscover app backup db && corediscover app restore -y db 2>&1");
+    let is_kept = second.shell(&format!("date --reference={VOLUME}/late +%Y")) == "2350";
+    assert!(is_kept || output.contains(r#""late" is dated before 1902"#), "{output}");
 }
 
 fn copy_keeps_what_the_manual_promises(project: &Project, machine: &Machine) {

@@ -1,6 +1,7 @@
 //! The image of PostgreSQL, and a client that remembers which rows were acknowledged.
 
 use std::process::Command;
+use std::sync::LazyLock;
 
 use crate::machines::{Machine, TIMEOUT};
 use crate::wait::until_ok;
@@ -13,16 +14,17 @@ pub(in crate::deployments) const SETTINGS: [&str; 2] =
     ["ENV PGDATA=/data PGHOST=/tmp PGUSER=postgres", r#"CMD ["/entrypoint"]"#];
 
 pub(in crate::deployments) fn import_image(machine: &Machine) {
-    machine.image(IMAGE, &archive(), &SETTINGS);
+    machine.image(IMAGE, &ARCHIVE, &SETTINGS);
 }
 
-pub(in crate::deployments) fn archive() -> Vec<u8> {
+/// It is built once, so that all machines get the same image.
+pub(in crate::deployments) static ARCHIVE: LazyLock<Vec<u8>> = LazyLock::new(|| {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/deployments/postgres/image");
     let tar = Command::new(script).output().unwrap();
     let errors = String::from_utf8_lossy(&tar.stderr);
     assert!(tar.status.success(), "{errors}\n`make postgres` installs PostgreSQL");
     tar.stdout
-}
+});
 
 /// A service of the application `shop`.
 pub(super) struct Database<'a> {

@@ -25,10 +25,10 @@ fn scenario(machines: &[Machine; 1]) {
     shop.assert_units_run(OLD_COMMAND);
     shop.restart_the_old_units();
 
+    // No command has yet switched the upgraded cluster to the protocol that backups need.
     assert_has(&shop.project.deploy(&compose("db")), "keeps its container");
     shop.check("the deployment with the new release");
     shop.assert_units_run("app run-container");
-    // No command has yet switched the upgraded cluster to the protocol that backups need.
     shop.add_a_backup();
 
     shop.project.run("corediscover app rollback --yes 1");

@@ -189,6 +189,13 @@ fn apply_intended_differences(
         settings.insert(key.to_owned(), false.into());
     }
     settings.remove("Links");
+    // Docker's default driver would fill the disk.
+    if settings["LogConfig"] == json!({"Type": "json-file", "Config": {}}) {
+        settings.insert(
+            "LogConfig".to_owned(),
+            json!({"Type": "json-file", "Config": {"max-size": "20m", "max-file": "5"}}),
+        );
+    }
     // The container gets the same mounts directly, so that it does not depend on the other container.
     settings.remove("VolumesFrom");
     // The cluster's resolver has the names of the services, under one domain for each network.

@@ -15,6 +15,7 @@ use corediscover_volumes::model::DUMP_PART;
 use super::choice::{Moment, check_unambiguous, choose, find_set};
 use super::{Refusal, refuse};
 use crate::model::enumerate;
+use crate::model::image::Image;
 use crate::model::pinning::Member;
 use crate::model::snapshot::Snapshot;
 use crate::model::unit::anchor_name;
@@ -46,7 +47,7 @@ pub struct Item {
     pub backup: Backup,
     pub stores: Vec<Store>,
     /// The image of the service, which runs the restore command of a dump.
-    pub image: String,
+    pub image: Image,
 }
 
 #[derive(Debug, Clone)]
@@ -205,12 +206,7 @@ impl Restoration {
             self.notes
                 .push(format!("warning: the backup also has {unused}, which no service mounts any more"));
         }
-        Ok(Some(Item {
-            set: name.clone(),
-            backup,
-            stores,
-            image: member.description.image.reference.clone(),
-        }))
+        Ok(Some(Item { set: name.clone(), backup, stores, image: member.description.image.clone() }))
     }
 
     fn find_abandoned(&mut self, is_allowed: bool) -> Result<(), Refusal> {

@@ -2,7 +2,7 @@
 
 use crate::model::local::DATA_DIRECTORY;
 use corediscover_catalog::schedule::application::UnitName;
-use corediscover_registration::application::{LABEL, Registration};
+use corediscover_registration::application::{Endpoint, LABEL, Registration};
 use serde::{Deserialize, Serialize};
 
 use super::{ContainerFile, HealthConfig, RESOLV_CONF, Resolver};
@@ -159,6 +159,20 @@ impl ContainerFile {
         for network in &mut self.machine_networks {
             network.endpoint = super::EndpointSettings::default();
         }
+    }
+
+    /// Keeps the container out of the catalog's healthy instances while it does not listen on this port.
+    pub fn check_port(&mut self, name: &UnitName<'_>, port: u16) {
+        let label = self.create.labels.as_ref().and_then(|labels| labels.get(LABEL));
+        let Some(mut registration) = label.and_then(|label| Registration::of_label(&name.container(), label))
+        else {
+            return;
+        };
+        match registration.endpoints.iter_mut().find(|endpoint| [0, port].contains(&endpoint.port)) {
+            Some(endpoint) => (endpoint.port, endpoint.is_checked) = (port, true),
+            None => registration.endpoints.push(Endpoint { port, tags: Vec::new(), is_checked: true }),
+        }
+        self.set_registration(&registration);
     }
 
     pub fn set_registration(&mut self, registration: &Registration) {

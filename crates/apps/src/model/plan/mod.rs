@@ -9,7 +9,6 @@ use corediscover_catalog::schedule::inventory::REPLICA_RULES;
 use corediscover_catalog::schedule::jobs;
 use corediscover_catalog::schedule::messages::Health;
 use corediscover_catalog::schedule::rows::{Phase, SignedUnit};
-use corediscover_catalog::volume_backups::Policy;
 use corediscover_scheduler::fleetctl::scheduled::is_online;
 use serde::Serialize;
 
@@ -19,7 +18,7 @@ use super::record::Revision;
 use super::snapshot::Snapshot;
 use super::stopping::is_stopped;
 use super::target::{Service, Target};
-use super::unit::{Description, ReplicaRules, with_backups};
+use super::unit::{Description, ReplicaRules, Settings};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -65,7 +64,7 @@ pub struct Plan {
     pub services: BTreeMap<String, ServicePlan>,
     /// The versions and anchors that the table lacks. They never run.
     pub inactive: Vec<Wanted>,
-    /// The replicas that keep running, and only get other settings for their backups.
+    /// The replicas that keep running, and only get other [`Settings`].
     pub amended: Vec<Wanted>,
     pub pinned: Vec<PinnedGroup>,
     /// The services that the plan leaves alone because the machine with their data is lost.
@@ -89,9 +88,8 @@ impl Plan {
         let mut plan = Self::default();
         for (name, service) in target.services.iter().filter(|(name, _)| is_selected(name)) {
             let holder = target.unit(name, &service.state.version).unit();
-            let backup = service.description.backup.as_ref();
-            // It keeps the settings of backups while the service has no replica.
-            let stored = with_backups(&service.text, backup);
+            let settings = service.description.settings();
+            let stored = settings.apply_to(&service.text);
             if snapshot.trusted_text(&holder).is_none() || snapshot.files[&holder].text != stored {
                 plan.inactive.push(Wanted { unit: unsigned(holder, stored), ..Wanted::default() });
             }
@@ -99,7 +97,7 @@ impl Plan {
                 conflicts: conflicts(target, name, snapshot),
                 shares_data_with: co_writers(target, name),
                 nodes: BTreeSet::new(),
-                backup: backup.cloned(),
+                settings: settings.clone(),
             };
             let text = rules.append_to(&service.text);
             let replicas = instances(name, service, revision).into_iter().map(|instance| {
@@ -108,7 +106,7 @@ impl Plan {
                     unit.desired > Phase::Inactive && unit.copies.values().all(|copy| !copy.held)
                 });
                 let mut is_stored = is_placed && snapshot.trusted_text(&name) == Some(&service.text);
-                if is_stored && let Some(amended) = amendment(&name, backup, snapshot) {
+                if is_stored && let Some(amended) = amendment(&name, &settings, snapshot) {
                     is_stored = can_amend(&amended, snapshot);
                     plan.amended.extend(is_stored.then_some(amended));
                 }
@@ -174,19 +172,21 @@ impl Plan {
     }
 }
 
-/// The stored unit with this policy, unless it has it already.
-fn amendment(unit: &str, policy: Option<&Policy>, snapshot: &Snapshot) -> Option<Wanted> {
+/// The stored unit with these settings, unless it has them already.
+fn amendment(unit: &str, settings: &Settings, snapshot: &Snapshot) -> Option<Wanted> {
     let stored = &snapshot.files[unit].text;
     let (text, node) =
-        (with_backups(stored, policy), snapshot.overview.pins.get(unit).map(|pin| pin.node.clone()));
+        (settings.apply_to(stored), snapshot.overview.pins.get(unit).map(|pin| pin.node.clone()));
     (text != *stored).then(|| Wanted { unit: unsigned(unit.to_owned(), text), node, is_stored: false })
 }
 
 /// A machine with release 0.5 restarts the unit, which the plan must then show and wait for.
 fn can_amend(amended: &Wanted, Snapshot { overview, .. }: &Snapshot) -> bool {
-    let node = amended.node.as_ref().filter(|node| is_online(overview, node));
-    node.and_then(|node| overview.inventories.get(node))
-        .is_none_or(|found| found.abilities.contains(REPLICA_RULES))
+    let copies = overview.units[&amended.unit.name].copies.keys();
+    let mut nodes = copies.chain(&amended.node).filter(|node| is_online(overview, node));
+    nodes.all(|node| {
+        overview.inventories.get(node).is_none_or(|found| found.abilities.contains(REPLICA_RULES))
+    })
 }
 
 fn instances(name: &str, Service { state, description, .. }: &Service, revision: &Revision) -> Vec<String> {

@@ -46,9 +46,9 @@ impl Plan {
     }
 
     /// The resources for which [`Plan::place`] needs locations.
-    pub fn resources(&self, target: &Target, is_adoption: bool) -> BTreeSet<Resource> {
+    pub fn resources(&self, target: &Target) -> BTreeSet<Resource> {
         let starting = self.services.iter().filter(|(_, part)| part.starts_replicas());
-        starting.flat_map(|(name, _)| needed_by(&target.services[name], is_adoption)).collect()
+        starting.flat_map(|(name, _)| Resource::all_of(&target.services[name].description)).collect()
     }
 
     pub fn place(&mut self, target: &Target, snapshot: &Snapshot, survey: &Survey) -> Result<(), Problem> {
@@ -148,14 +148,6 @@ impl Plan {
     }
 }
 
-fn needed_by(Service { description, .. }: &Service, is_adoption: bool) -> BTreeSet<Resource> {
-    let mut needed = Resource::all_of(description);
-    // Compose's server may have built the image, and a search for it must not prolong the outage.
-    let image = &description.image;
-    needed.extend((is_adoption && image.content.is_some()).then(|| Resource::Image(image.reference.clone())));
-    needed
-}
-
 /// Keeps one service on the machines that have its resources.
 struct Locator<'a> {
     name: &'a str,
@@ -169,7 +161,7 @@ impl Locator<'_> {
     fn restrict(&self, part: &mut ServicePlan) -> Result<Vec<String>, Problem> {
         let Self { name, service, snapshot, survey } = *self;
         let (description, locations) = (&service.description, &survey.locations);
-        let needed = needed_by(service, survey.adopted_node.is_some());
+        let needed = Resource::all_of(description);
         let mut warnings = Vec::new();
         for resource in
             needed.iter().filter(|resource| !locations.0.is_empty() && !locations.is_anywhere(resource))
@@ -205,17 +197,33 @@ impl Locator<'_> {
                 nodes = locations.0.keys().filter(is_allowed).collect();
             } else {
                 warnings.push(format!(
-                    "note: {name} runs only on {}, because the other machines lack what it mounts or binds",
-                    enumerate(suitable.iter())
+                    "note: {name} runs only on {}, because the other machines lack {}",
+                    enumerate(suitable.iter()),
+                    enumerate(
+                        needed
+                            .iter()
+                            .filter(|one| locations.0.values().any(|found| !found.contains(one)))
+                            .map(ToString::to_string)
+                    )
                 ));
                 part.rules.nodes = suitable;
             }
         }
         for node in nodes {
-            let missing = locations.missing_on(node, &needed);
-            warnings.extend(
-                missing.map(|resource| format!("warning: {name} runs on {node}, which lacks {resource}")),
-            );
+            for resource in locations.missing_on(node, &needed) {
+                let reason = format!("{name} runs on {node}, which lacks {resource}");
+                if matches!(resource, Resource::Image(_)) && survey.has_resolved_images {
+                    let fix =
+                        "build the image on this computer, from which `deploy` sends it to all machines";
+                    return Err(Problem::in_service(
+                        name,
+                        "image",
+                        reason + " or has another one with that name",
+                        fix,
+                    ));
+                }
+                warnings.push(format!("warning: {reason}"));
+            }
         }
         for wanted in part.replicas.iter_mut().filter(|wanted| !wanted.is_stored) {
             wanted.unit.text = part.rules.append_to(&service.text);

@@ -4,13 +4,12 @@ use corediscover_catalog::schedule::application::UnitName;
 use corediscover_catalog::schedule::validation::parse_unit;
 use corediscover_host::versioned::Format;
 use corediscover_registration::application::{LABEL, Registration};
+use corediscover_scheduler::model::attach::seal::seal;
 use serde_json::{Value, json};
 
 use crate::model::container::{self, ContainerFile};
 use crate::model::record::{self, Record};
-use crate::model::unit::{
-    Description, Supervision, is_from_release_0_4, version_of, with_backups, without_replica_rules,
-};
+use crate::model::unit::{Description, Supervision, is_from_release_0_4, version_of, without_replica_rules};
 
 const RECORD: &str = include_str!("../../../../../tests/fixtures/apps-1/record.json");
 const CONTAINER: &str = include_str!("../../../../../tests/fixtures/apps-1/container.json");
@@ -25,7 +24,10 @@ fn parse(text: &str) -> Value {
 fn a_record_of_format_1_opens_whole() {
     let format = Format::new(record::FORMAT);
     let record: Record = format.decode(RECORD.as_bytes()).unwrap();
-    assert_eq!(serde_json::from_slice::<Value>(&format.encode(&record).unwrap()).unwrap(), parse(RECORD));
+    assert_eq!(
+        serde_json::from_slice::<Value>(&Format::new(record.format()).encode(&record).unwrap()).unwrap(),
+        parse(RECORD)
+    );
     assert_eq!(record.current().unwrap().number, 1);
 }
 
@@ -88,7 +90,10 @@ fn a_record_with_users_and_commits_opens_whole() {
     let (text, format) =
         (include_str!("../../../../../tests/fixtures/apps-3/record.json"), Format::new(record::FORMAT));
     let record: Record = format.decode(text.as_bytes()).unwrap();
-    assert_eq!(serde_json::from_slice::<Value>(&format.encode(&record).unwrap()).unwrap(), parse(text));
+    assert_eq!(
+        serde_json::from_slice::<Value>(&Format::new(record.format()).encode(&record).unwrap()).unwrap(),
+        parse(text)
+    );
 }
 
 #[test]
@@ -96,15 +101,21 @@ fn a_record_with_the_changes_of_its_revisions_opens_whole() {
     let (text, format) =
         (include_str!("../../../../../tests/fixtures/apps-4/record.json"), Format::new(record::FORMAT));
     let record: Record = format.decode(text.as_bytes()).unwrap();
-    assert_eq!(serde_json::from_slice::<Value>(&format.encode(&record).unwrap()).unwrap(), parse(text));
+    assert_eq!(
+        serde_json::from_slice::<Value>(&Format::new(record.format()).encode(&record).unwrap()).unwrap(),
+        parse(text)
+    );
 }
 
 #[test]
-fn a_unit_with_backups_among_its_rules_opens_whole() {
+fn a_unit_with_settings_among_its_rules_opens_whole() {
     let text = include_str!("../../../../../tests/fixtures/apps-4/app.shop.db@1.service");
     parse_unit("app.shop.db@1.service", text).unwrap();
-    let policy = Description::parse(text).backup.unwrap();
+    let sealed = seal(LASTING_UNIT, &"a".repeat(64));
+    let settings = Description::parse(text).settings();
+    let policy = settings.backup.as_ref().unwrap();
     assert_eq!((policy.interval_seconds, policy.pause_millis, policy.covers("shop_data")), (900, 2000, true));
-    assert_eq!(version_of(text), version_of(LASTING_UNIT));
-    assert_eq!(with_backups(LASTING_UNIT, Some(&policy)), text);
+    assert_eq!((settings.served_port, settings.login_digest.clone()), (Some(5432), Some("b".repeat(64))));
+    assert_eq!(version_of(text), version_of(&sealed));
+    assert_eq!(settings.apply_to(&sealed), text);
 }

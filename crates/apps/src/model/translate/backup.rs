@@ -5,6 +5,7 @@ use std::path::Path;
 
 use corediscover_catalog::schedule::attachments::{AttachedFile, Content};
 use corediscover_catalog::volume_backups::{Policy, RECIPE_FILE, Recipe, RecipeMount, part_name};
+use corediscover_scheduler::model::unit_data::Store;
 
 use super::Builder;
 use crate::model::compose::{Backup, BackupChoice};
@@ -21,8 +22,10 @@ pub(super) fn add_policies(builders: &mut [Builder<'_>]) -> Vec<Problem> {
     let mounts =
         with_choice.flat_map(|builder| &builder.description.mounts).filter(|mount| mount.is_writable);
     let decided: Vec<String> = mounts.map(|mount| mount.source.clone()).collect();
+    let servers = builders.iter().filter(|builder| !builder.description.runs_to_completion());
+    let served: Vec<Store> = servers.flat_map(|builder| builder.description.written("1")).collect();
     let mut problems: Vec<Problem> =
-        builders.iter_mut().filter_map(|builder| builder.add_policy(&decided).err()).collect();
+        builders.iter_mut().filter_map(|builder| builder.add_policy(&decided, &served).err()).collect();
     let mut parts = BTreeMap::new();
     for builder in &*builders {
         let Some(policy) = &builder.description.backup else { continue };
@@ -46,7 +49,8 @@ pub(super) fn add_policies(builders: &mut [Builder<'_>]) -> Vec<Problem> {
 
 impl Builder<'_> {
     /// `decided` is the data of the services with `x-backup`, whose choice also holds for those that share it.
-    fn add_policy(&mut self, decided: &[String]) -> Result<(), Problem> {
+    /// `served` is the data of the services that keep running. Its backups have their names, and not that of a job.
+    fn add_policy(&mut self, decided: &[String], served: &[Store]) -> Result<(), Problem> {
         let (backup, mounts) = match &self.service.extensions.backup {
             BackupChoice::Off => return Ok(()),
             BackupChoice::On(backup) => (backup, self.backed_up_mounts(&backup.exclude)?),
@@ -56,18 +60,22 @@ impl Builder<'_> {
                     |source: &str| decided.iter().any(|other| Path::new(source).starts_with(other));
                 mounts.retain(|mount| !is_decided(&mount.source) && !self.has_driver_options(mount));
                 let description = &self.description;
+                let is_served = |own: Store| served.iter().any(|store| store.overlaps(&own));
+                mounts.retain(|mount| {
+                    description.schedule.is_none() || !Store::of_source(&mount.source).is_some_and(is_served)
+                });
                 if mounts.is_empty()
                     || !description.rules.pinned
                     || description.is_stateless
-                    || description.runs_to_completion()
+                    || description.is_job
                 {
                     return Ok(());
                 }
                 (&Backup::default(), mounts)
             }
         };
-        self.check_backup(&mounts)?;
         let has_dump = !backup.dump.is_empty();
+        self.check_backup(&mounts, backup)?;
         // A restore would empty the mounts that the dump does not include.
         if has_dump && mounts.len() > 1 {
             let targets = enumerate(mounts.iter().map(|mount| &mount.target));
@@ -155,9 +163,11 @@ impl Builder<'_> {
         volumes.any(|volume| volume.driver_opts.as_ref().is_some_and(|options| !options.is_empty()))
     }
 
-    fn check_backup(&self, mounts: &[RecipeMount]) -> Result<(), Problem> {
-        let (reason, fix) = if self.description.runs_to_completion() {
+    fn check_backup(&self, mounts: &[RecipeMount], backup: &Backup) -> Result<(), Problem> {
+        let (reason, fix) = if self.description.is_job {
             ("a job has no backups".to_owned(), "move the key to a service that writes to the same data")
+        } else if self.description.schedule.is_some() && !backup.dump.is_empty() {
+            ("a dump needs a container that keeps running".to_owned(), "remove `dump` and `restore`")
         } else if mounts.is_empty() {
             (
                 "the service writes to no volume or directory on its machine".to_owned(),

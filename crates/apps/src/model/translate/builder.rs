@@ -5,7 +5,7 @@ use std::fmt::Display;
 
 use corediscover_catalog::schedule::application::{CATALOG_NAME_BYTES_MAX, UnitName};
 use corediscover_catalog::schedule::attachments::{AttachedFile, Attachments, BYTES_MAX, Content, FILES_MAX};
-use corediscover_catalog::schedule::inventory::CONTAINER_FORMAT_2;
+use corediscover_catalog::schedule::inventory::{CONTAINER_FORMAT_2, REPLICA_RULES};
 use corediscover_catalog::schedule::validation::parse_unit;
 use corediscover_registration::application::Registration;
 use corediscover_scheduler::model::unit_data::Store;
@@ -126,6 +126,7 @@ impl<'a> Builder<'a> {
             parallelism: self.parallelism(),
             monitor_seconds: self.monitor_seconds(),
             depends_on: self.dependencies(),
+            unchecked_ports: self.unchecked_ports(),
             backup: self.description.backup,
             attachments: self.attachments,
             bundles: self.bundles,
@@ -136,6 +137,10 @@ impl<'a> Builder<'a> {
 
     /// The format is part of the version, so raising it without need would restart the service.
     fn choose_format(&mut self) {
+        // Release 0.5 does not distinguish the two digests of a unit with a login.
+        self.description
+            .needs
+            .extend(self.description.image.login.as_ref().map(|_| REPLICA_RULES.to_owned()));
         self.container.format = container::FIRST_FORMAT;
         if self.needs_format_2 || self.container.has_templates {
             self.container.format = container::FORMAT;

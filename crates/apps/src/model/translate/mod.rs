@@ -73,6 +73,8 @@ pub struct Translated {
     pub monitor_seconds: u64,
     pub depends_on: BTreeMap<String, Condition>,
     pub backup: Option<Policy>,
+    /// The TCP ports that the file declares, if nothing shows when a new replica is ready for its predecessor's clients.
+    pub unchecked_ports: Option<BTreeSet<u16>>,
 }
 
 #[derive(Clone, Default)]

@@ -1,5 +1,7 @@
 //! The way in which a service's container is restarted and watched.
 
+use std::collections::BTreeSet;
+
 use corediscover_catalog::schedule::application::shortened;
 
 use super::Builder;
@@ -33,7 +35,6 @@ impl Builder<'_> {
         description.restarts_unhealthy = !description.runs_to_completion()
             && self.service.extensions.restart_unhealthy.unwrap_or(by_default);
         self.description.drain_seconds = self.drain_seconds();
-        self.note_unchecked_start();
         let restart_seconds = policy.delay.map_or(2, Time::seconds);
         Ok(Supervision {
             restart,
@@ -42,22 +43,14 @@ impl Builder<'_> {
         })
     }
 
-    /// An update replaces a serving replica with one that may not be listening yet.
-    fn note_unchecked_start(&mut self) {
+    /// See [`super::Translated::unchecked_ports`].
+    pub(super) fn unchecked_ports(&self) -> Option<BTreeSet<u16>> {
         let is_checked = self.service.healthcheck.is_some()
             || self.registration.endpoints.iter().any(|endpoint| endpoint.is_checked);
-        let has_clients =
-            self.project.services.values().any(|other| other.depends_on.contains_key(self.name));
-        if self.description.has_stable_addresses
-            && !self.description.is_in_place
-            && has_clients
-            && !is_checked
-        {
-            self.note(
-                "healthcheck",
-                "without one here or in the image, a new replica gets requests before it is ready",
-            );
-        }
+        let exposed = self.container.create.exposed_ports.iter().flatten();
+        let ports = exposed.filter_map(|port| port.strip_suffix("/tcp")?.parse().ok());
+        (self.description.has_stable_addresses && !self.description.is_in_place && !is_checked)
+            .then(|| ports.collect())
     }
 
     fn drain_seconds(&mut self) -> u64 {

@@ -16,7 +16,7 @@ use corediscover_catalog::volume_backups::Policy;
 use corediscover_scheduler::model::unit_data::Store;
 
 pub use self::anchor::{anchor_name, anchor_text};
-pub use self::replica_rules::{ReplicaRules, with_backups};
+pub use self::replica_rules::{ReplicaRules, Settings};
 use super::exposure::Exposure;
 use super::image::Image;
 use super::local::Remembered;
@@ -92,8 +92,10 @@ pub struct Description {
     pub tags: BTreeMap<u16, BTreeSet<String>>,
     /// How long a replica that is being stopped may take to finish its requests.
     pub drain_seconds: u64,
-    /// It belongs to the [`ReplicaRules`], so [`Self::render`] leaves it out. Release 0.5 has stored it in the version.
+    /// It and the following fields are [`Settings`], so [`Self::render`] leaves them out. Release 0.5 has stored it in the version.
     pub backup: Option<Policy>,
+    pub login_digest: Option<String>,
+    pub served_port: Option<u16>,
 }
 
 /// The settings for systemd.
@@ -106,6 +108,14 @@ pub struct Supervision {
 }
 
 impl Description {
+    pub fn settings(&self) -> Settings {
+        Settings {
+            backup: self.backup.clone(),
+            login_digest: self.login_digest.clone(),
+            served_port: self.served_port,
+        }
+    }
+
     /// Whether the container is meant to do its work and exit, in a deployment or on a schedule.
     pub fn runs_to_completion(&self) -> bool {
         self.is_job || self.schedule.is_some()

@@ -6,10 +6,12 @@ use std::str::FromStr;
 use corediscover_base::unit_file::unit_options;
 use corediscover_catalog::schedule::STOP_TIMEOUT;
 use corediscover_catalog::schedule::application::{Declaration, PROGRAM, SECTION, UnitName};
+use corediscover_catalog::schedule::attachments::DIGEST_KEY;
 use corediscover_catalog::schedule::jobs::SCHEDULE_KEY;
 use corediscover_catalog::schedule::requirements::Requirements;
 use corediscover_catalog::volume_backups::Policy;
 
+use super::replica_rules::SERVED_PORT_KEY;
 use super::{Description, EXIT_STOPPED, Mount, Sharing, Supervision, without_replica_rules};
 use crate::model::exposure::Exposure;
 use crate::model::image::Image;
@@ -84,7 +86,7 @@ impl Description {
         let mut lines = Lines::default();
         lines.add("Source", [source]);
         lines.add(Declaration::IMAGE, [reference]);
-        lines.add("Content", content);
+        lines.add(Declaration::CONTENT, content);
         lines.add("ImageVolume", volumes);
         lines.add("Login", login);
         for Mount { source, is_writable } in &self.mounts {
@@ -149,7 +151,7 @@ impl Description {
             image: Image {
                 source: last("Source").unwrap_or_default(),
                 reference: last(Declaration::IMAGE).unwrap_or_default(),
-                content: last("Content"),
+                content: last(Declaration::CONTENT),
                 volumes: all("ImageVolume").collect(),
                 login: last("Login"),
             },
@@ -185,6 +187,12 @@ impl Description {
             tags: by_first_word(all(Declaration::TAG)),
             drain_seconds: last("Drain").and_then(|seconds| seconds.parse().ok()).unwrap_or_default(),
             backup: Policy::parse(|key| all(key).collect()),
+            login_digest: options
+                .iter()
+                .filter(|option| option.key == DIGEST_KEY)
+                .nth(1)
+                .map(|option| option.value.clone()),
+            served_port: last(SERVED_PORT_KEY).and_then(|port| port.parse().ok()),
             rules: Requirements::read("app.service", without_replica_rules(text)).unwrap_or_default(),
         }
     }

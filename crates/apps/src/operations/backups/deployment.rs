@@ -15,6 +15,7 @@ use corediscover_volumes::model::unit;
 use super::{refused, take};
 use crate::model::backups::{NewData, Outlook, survives_only_here};
 use crate::model::plan::{Action, PinnedGroup, Wanted};
+use crate::model::snapshot::Snapshot;
 use crate::model::stopping::is_stopped;
 use crate::operations::remote::Remote;
 use crate::operations::revision::Checked;
@@ -154,19 +155,26 @@ pub(in crate::operations) fn start_service(
     }
     switch_protocol(remote)?;
     let (snapshot, text) = (&checked.snapshot, unit::text());
-    let is_running = snapshot.files.get(UNIT).is_some_and(|file| file.text == text)
-        && snapshot.overview.units.get(UNIT).is_some_and(|view| {
-            view.desired == Phase::Launched
-                && view.copies.values().all(|copy| copy.state.health != Health::Refused)
-        });
-    if is_running {
+    let is_running = |snapshot: &Snapshot| {
+        snapshot.files.get(UNIT).is_some_and(|file| file.text == text)
+            && snapshot.overview.units.get(UNIT).is_some_and(|view| {
+                view.desired == Phase::Launched
+                    && view.copies.values().all(|copy| copy.state.health != Health::Refused)
+            })
+    };
+    if is_running(snapshot) {
         return Ok(());
     }
-    let unit = SignedUnit { name: UNIT.to_owned(), text, ..SignedUnit::default() };
+    let unit = SignedUnit { name: UNIT.to_owned(), text: text.clone(), ..SignedUnit::default() };
     let wanted = [Wanted { unit, node: None, is_stored: false }];
     let launched = wanted.iter().map(|wanted| (wanted, Phase::Launched));
     let signed = Signed::new(remote, &snapshot.overview, launched, &Sealer::default(), reporter.console)?;
-    signed.store(remote, &snapshot.overview, &wanted)?;
+    // The deployment of another application may have submitted it meanwhile.
+    if let Err(error) = signed.store(remote, &snapshot.overview, &wanted)
+        && !is_running(&remote.snapshot(checked.application())?)
+    {
+        return Err(error);
+    }
     reporter.console.note(&format!(
         "note: {UNIT} now runs on all machines; `corediscover app backups` lists its backups"
     ));

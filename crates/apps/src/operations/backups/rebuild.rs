@@ -44,6 +44,15 @@ pub fn restore_lost(
         else {
             continue;
         };
+        // Without a bucket, the backups are lost with the machines. The caller lists the next steps.
+        if report.available.iter().all(|place| place.node().is_some())
+            && report.newest(&report.sets[name]).is_none()
+        {
+            console.note(&format!(
+                "warning: none of these machines has a backup of {name}, and the cluster has no bucket"
+            ));
+            continue;
+        }
         let request = RestoreRequest {
             service: name.service().to_owned(),
             index,

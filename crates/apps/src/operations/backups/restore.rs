@@ -169,6 +169,10 @@ impl Restorer<'_> {
                 FetchEvent::Created(parent) => warnings.push(format!(
                     "{parent} was created as an ordinary directory. Mounting a disk there later would hide the data"
                 )),
+                FetchEvent::Misdated(files) => warnings.push(format!(
+                    "restic cannot restore modification times after the year 2262, so {:?} is dated before 1902 (files like it: {})",
+                    files.example, files.count
+                )),
                 FetchEvent::Skipped(reason) => {
                     warnings.push(format!("another copy was used instead of the one on {reason}"));
                 }
@@ -192,8 +196,11 @@ impl Restorer<'_> {
             result => result?,
         };
         let replica = snapshot.replicas(self.application).find(|(name, _)| name.service == service);
-        Ok(replica
-            .map(|(_, one)| Loader { image: one.image.reference.clone(), script: restore_command.clone() }))
+        Ok(replica.map(|(_, one)| Loader {
+            image: one.image.reference.clone(),
+            content: one.image.content.clone(),
+            script: restore_command.clone(),
+        }))
     }
 
     fn fill_directory(&self, directory: PathBuf, reporter: &mut Reporter<'_>) -> anyhow::Result<()> {
@@ -255,7 +262,11 @@ impl Restorer<'_> {
                     let destination = Destination::Staging { id: id.clone(), stores: stores.clone() };
                     // The other sets belong to services that only stay together with the named one.
                     let script = self.request.restore_command.clone().filter(|_| *set == plan.items[0].set);
-                    let loader = Some(Loader { image: image.clone(), script });
+                    let loader = Some(Loader {
+                        image: image.reference.clone(),
+                        content: image.content.clone(),
+                        script,
+                    });
                     let may_continue = &mut || check_interruption(signal).and_then(|()| stored.renew(remote));
                     self.fetch(machine, (set, backup), destination, loader, may_continue, reporter.console)
                 });

@@ -290,6 +290,7 @@ fn prepare(
         || images.chosen != translator.inputs.images
         || !checked.plan.changes_nothing()
     {
+        translator.read_listeners(&remote, &snapshot);
         let request = translator.request(remote.process, &mut images, reporter)?;
         checked = request.check(&remote, &stored, remote.snapshot(application)?, reporter)?;
     }

@@ -12,6 +12,7 @@ use super::{Options, Source};
 use crate::model::adoption::Adoption;
 use crate::model::changes::Contents;
 use crate::model::compose::Project;
+use crate::model::connections::Listeners;
 use crate::model::data::DataOptions;
 use crate::model::local::{Bundle, Choice, Circumstances, mounted_paths};
 use crate::model::record::{ADOPT, Record};
@@ -41,6 +42,10 @@ pub(super) struct Translator<'a> {
     running: Target,
     /// By service.
     pub bundles: BTreeMap<String, Vec<Bundle>>,
+    /// The setting of each stored version, by the name of its unit.
+    served_ports: BTreeMap<String, Option<u16>>,
+    /// The ports on which the replicas listen, by service.
+    listeners: BTreeMap<String, Listeners>,
 }
 
 impl<'a> Translator<'a> {
@@ -56,6 +61,8 @@ impl<'a> Translator<'a> {
             adoption: None,
             running: Target::default(),
             bundles: BTreeMap::new(),
+            served_ports: BTreeMap::new(),
+            listeners: BTreeMap::new(),
         }
     }
 
@@ -75,6 +82,8 @@ impl<'a> Translator<'a> {
         self.inputs.others = others.map(|(_, description)| description.clone()).collect();
         self.running = Running::of(application, snapshot).target(application, record, snapshot);
         let units = snapshot.units(application).map(|(name, _)| &snapshot.files[&name.unit()]);
+        let trusted = snapshot.units(application).filter(|(name, _)| snapshot.version_of(name).is_some());
+        self.served_ports = trusted.map(|(name, stored)| (name.unit(), stored.served_port)).collect();
         self.sealer = Sealer::new(&remote.cluster, units)?;
         let mut mounts = self.project.services.values().flat_map(|service| &service.volumes);
         if mounts.any(|mount| mount.is_local && !mount.read_only) {
@@ -82,6 +91,15 @@ impl<'a> Translator<'a> {
             self.inputs.changed_files.retain(|file| self.options.selects(&file.service));
         }
         Ok(())
+    }
+
+    /// Finds the ports of the running services that no healthcheck covers.
+    pub(super) fn read_listeners(&mut self, remote: &Remote<'_>, snapshot: &Snapshot) {
+        self.listeners = containers::listeners(remote, &self.project.name, snapshot, |service| {
+            let is_unchecked =
+                self.project.services.get(service).is_some_and(|one| one.healthcheck.is_none());
+            is_unchecked && self.options.selects(service)
+        });
     }
 
     /// Reads the local paths. Their treatment depends on the earlier versions and on an adoption.
@@ -118,14 +136,20 @@ impl<'a> Translator<'a> {
         self.notes.extend(self.adoption.iter().flat_map(|adoption| adoption.renamed_paths(&self.project)));
         let mut target = Target { application: self.project.name.clone(), services: BTreeMap::new() };
         let mut contents: BTreeMap<String, Contents> = BTreeMap::new();
-        for (name, mut translated) in translation.services {
-            translated.attachments.logins.extend(images.login(&name)?);
+        for (name, translated) in translation.services {
             let unit = target.unit(&name, "1").unit();
             let sealed =
                 self.sealer
                     .seal_with(&unit, &translated.text, Some(&translated.attachments), || process.random());
             let sealed = sealed.with_context(|| format!("services.{name}"))?;
-            target.services.insert(name.clone(), Service::new(&translated, sealed));
+            let mut service = Service::new(&translated, sealed);
+            let logins = images.login(&name)?.into_iter().collect();
+            service.description.login_digest =
+                self.sealer.add_logins(&service.text, logins).with_context(|| format!("services.{name}"))?;
+            let observed = || self.listeners.get(&name)?.served_port(translated.unchecked_ports.as_ref()?);
+            let stored = self.served_ports.get(&target.unit(&name, &service.state.version).unit());
+            service.description.served_port = stored.copied().unwrap_or_else(observed);
+            target.services.insert(name.clone(), service);
             if self.options.selects(&name) {
                 self.bundles.insert(name.clone(), translated.bundles);
                 contents.insert(name, translated.contents);
@@ -140,6 +164,7 @@ impl<'a> Translator<'a> {
         Ok(Request {
             commit: self.commit.clone(),
             runs_jobs: true,
+            has_resolved_images: images.is_resolved,
             only: (!services.is_empty()).then(|| services.clone()),
             data: DataOptions {
                 without_data: self.options.without_data.clone(),

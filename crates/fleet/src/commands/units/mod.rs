@@ -1,6 +1,7 @@
 //! The commands that change units. Each uses the scheduler if the cluster has it, and SSH otherwise.
 
 pub mod files;
+mod local_images;
 mod over_ssh;
 
 use std::time::Duration;
@@ -64,6 +65,7 @@ pub fn start(
     let options = Options { desired: Phase::Launched, replace, stop_first, wait };
     note_warnings(&requested, output);
     let mut backend = Backend::open(machines, output)?;
+    local_images::check(&backend, &requested, output)?;
     super::exposure::note_units(&mut backend, &requested, output)?;
     let keys = backend.keys(machines);
     match backend.mode() {

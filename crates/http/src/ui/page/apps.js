@@ -12,7 +12,7 @@ import { clock, command, day, facts, hidden, link, name, number, share, state } 
 
 // The prefix and the format are defined in the `record.rs` of the `apps` crate, and the unit names in `application.rs`.
 const PREFIX = 'corediscover/apps/';
-const FORMAT = 1;
+const FORMAT = 2;
 const UNIT = /^app\.([^.@]*)\.([^@]*)@(.*)\.service$/;
 const REPLICA = /^(?!job-|run-)(?:(.*)-)?\d+$/;
 // This string is defined in `detail.rs`.
@@ -56,7 +56,7 @@ const revisionIn = revision => ({
 function recordOf(entry) {
   try {
     const { format, Revisions } = JSON.parse(new TextDecoder().decode(bytesOf(entry)));
-    if (format === FORMAT) return { revisions: listIn(Revisions).map(revisionIn).reverse() };
+    if (format <= FORMAT) return { revisions: listIn(Revisions).map(revisionIn).reverse() };
     return { revisions: [], problem: 'has a format that this release cannot read' };
   } catch {
     return { revisions: [], problem: 'is not a valid deployment record' };

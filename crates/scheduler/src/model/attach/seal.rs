@@ -15,7 +15,13 @@ fn digests(text: &str) -> impl Iterator<Item = (usize, String)> {
         .map(|(position, option)| (position.line, option.value))
 }
 
+/// The digest that belongs to the unit's version.
 pub fn digest_of(text: &str) -> Option<String> {
+    digests(text).next().map(|(_, digest)| digest)
+}
+
+/// The digest of the attachments that are stored. A replica's rules may add a second digest, which includes its logins.
+pub fn stored_digest_of(text: &str) -> Option<String> {
     digests(text).last().map(|(_, digest)| digest)
 }
 

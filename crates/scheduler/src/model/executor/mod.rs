@@ -353,6 +353,10 @@ impl Executor {
                     self.shortages.remove(name);
                 }
                 if entry.stage.is_none() && !entry.must_stop_for(next) {
+                    // Rules with a new login apply once the machine has it.
+                    if self.shortages.contains_key(name) {
+                        next.unit = entry.installed.assignment.unit.clone();
+                    }
                     entry.continue_with(next);
                     return true;
                 }

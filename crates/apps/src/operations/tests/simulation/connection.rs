@@ -228,12 +228,12 @@ impl Host for MemoryHost<'_> {
         self.terminal.read(format!("{call:?} on {}", self.node), |world| {
             let mut reply = Reply::default();
             match call {
-                Call::FindResources { resources } => {
+                Call::FindResources { resources, .. } => {
                     let paths = world.machines[self.node].disk.copies.keys();
                     let paths = paths.map(|store| Resource::Path(store.source().to_owned()));
                     reply.resources = paths.filter(|path| resources.contains(path)).collect();
                 }
-                Call::FindProject { .. } | Call::ReadContents { .. } => {}
+                Call::FindProject { .. } | Call::FindListeners { .. } | Call::ReadContents { .. } => {}
                 _ => panic!("adoptions and bundles are not simulated"),
             }
             Ok(reply)
