@@ -309,7 +309,8 @@ mod tests {
         );
         assert_eq!(table.pins.keys().collect::<Vec<_>>(), [BACKED_UP, "db.service"]);
         let steps = missing_supplies(table, &table.overview());
-        assert!(steps[0].ends_with("`corediscover app -p shop restore db --at ID`"), "{steps:?}");
+        assert!(steps[0].contains("`corediscover app -p shop restore db --at ID`"), "{steps:?}");
+        assert!(steps[0].ends_with("`corediscover app -p shop move --without-data db HOST`"), "{steps:?}");
         assert!(steps[1].contains("fleet move --without-data db.service HOST"));
     }
 }

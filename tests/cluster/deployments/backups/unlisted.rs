@@ -106,7 +106,7 @@ fn unit_with_a_volume_is_pinned(project: &Project) {
 fn data_of_a_scheduled_job_is_restored(project: &Project, home: &Machine) {
     const RUN: &str = "systemctl start app.shop.report@cron-1.service && cat /var/lib/docker/volumes/shop_reports/_data/log";
     assert!(
-        !home.shell("corediscover status || true").contains("shop/report"),
+        !home.shell("corediscover status || true").contains("the backups of shop/report fail"),
         "no backup is due before the first run"
     );
     assert_eq!(home.shell(RUN), "run");

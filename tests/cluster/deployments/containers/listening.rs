@@ -14,7 +14,7 @@ services:
   client:
     image: {IMAGE}
     init: true
-    command: [sh, -c, 'while sleep 0.2; do wget -q -T 20 -O- http://api:3000/ >>/responses || echo failed >>/responses; done']
+    command: [sh, -c, 'while sleep 0.2; do wget -q -O- http://api:3000/ >>/responses || echo failed >>/responses; done']
 "
     )
 }

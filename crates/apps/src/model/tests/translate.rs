@@ -140,14 +140,19 @@ fn options_of_routes_and_ports_become_tags() {
 }
 
 #[test]
-fn dependency_without_a_healthcheck_gets_a_note() {
-    for (healthcheck, count) in [(json!(null), 1), (json!({"test": ["CMD", "true"]}), 0)] {
-        let project = project(json!({
-            "api": {"image": "api", "networks": {"default": null}, "healthcheck": healthcheck},
-            "web": {"image": "web", "networks": {"default": null}, "depends_on": {"api": {}}},
-        }));
-        let notes = translate(&project, &Inputs::default()).unwrap().notes;
-        assert_eq!(notes.iter().filter(|note| note.contains(".healthcheck: ")).count(), count, "{notes:?}");
+fn only_a_replica_without_any_check_waits_for_the_previous_port() {
+    for (key, value, wanted) in [
+        ("healthcheck", json!(null), Some([].into())),
+        ("expose", json!(["8080", "53/udp"]), Some([8080].into())),
+        ("healthcheck", json!({"test": ["CMD", "true"]}), None),
+        ("x-routes", json!(["a.test"]), None),
+    ] {
+        let project = project(json!({"api": {"image": "api", "networks": {"default": null}, key: value}}));
+        assert_eq!(
+            translate(&project, &Inputs::default()).unwrap().services["api"].unchecked_ports,
+            wanted,
+            "{key}"
+        );
     }
 }
 
