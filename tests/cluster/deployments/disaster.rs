@@ -113,7 +113,7 @@ fn destroyed_cluster_returns_from_a_scheduled_snapshot() {
     let token = lost[0].shell("corediscover kv put counter 41 >/dev/null; corediscover ui-token 2>/dev/null");
     lost[0].shell("corediscover snapshot schedule");
     before.run(&format!(
-        "fleetctl ssh {} \"sudo sh -c 'cat /var/lib/corediscover/snapshots/*.snap'\" >scheduled.snap",
+        "fleetctl ssh {} \"sudo sh -c 'ls -t /var/lib/corediscover/snapshots/*.snap | head -n1 | xargs cat'\" >scheduled.snap",
         lost[0].name
     ));
     let restore = format!("fleetctl up --restore {}/scheduled.snap", before.home.path().display());

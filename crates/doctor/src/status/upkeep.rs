@@ -7,6 +7,7 @@ use corediscover_base::count::{counted, relative};
 use corediscover_base::{duration, table};
 use corediscover_catalog::acme::{self, HostName, State};
 use corediscover_catalog::backups::{self, Store};
+use corediscover_catalog::schedule::jobs::is_scheduled;
 use corediscover_catalog::volume_backups;
 
 /// One sentence about the ACME settings.
@@ -64,7 +65,12 @@ pub fn snapshot_summary(report: &backups::Report) -> String {
 
 /// A line with the most data that the loss of a disk would cost; `None` if no service has backups.
 pub(crate) fn volume_summary(report: &volume_backups::Report) -> Option<String> {
-    let sets: Vec<_> = report.sets.iter().filter(|(_, set)| set.declared.is_some()).collect();
+    // A scheduled job has no data before its first run.
+    let has_data = |set: &volume_backups::SetReport| {
+        let was_attempted = set.stored.as_ref().is_some_and(|stored| stored.last_attempt.is_some());
+        set.declared.as_ref().is_some_and(|declared| was_attempted || !is_scheduled(&declared.unit))
+    };
+    let sets: Vec<_> = report.sets.iter().filter(|(_, set)| has_data(set)).collect();
     let (time, name) =
         sets.iter().map(|(name, set)| (report.newest(set).map(|backup| backup.time), name)).min()?;
     let age = time.map_or("none yet".to_owned(), |time| relative((time - report.time).min(-1)));

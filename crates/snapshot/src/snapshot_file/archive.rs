@@ -3,7 +3,7 @@
 use std::cell::{Cell, OnceCell};
 use std::io::{self, Read, Take};
 
-use flate2::read::GzDecoder;
+use flate2::bufread::GzDecoder;
 use ring::digest::{Context, SHA256};
 
 use super::{META, STATE, SUMS, SnapshotFileError, hex, sum};
@@ -54,7 +54,15 @@ pub(super) fn verify(bytes: &[u8]) -> Result<(Vec<u8>, u64), SnapshotFileError> 
         0 => "EOF",
         1..GZIP_HEADER_BYTES => "unexpected EOF",
         _ if !bytes.starts_with(&GZIP_MAGIC) => "gzip: invalid header",
-        _ => return verify_unpacked(GzDecoder::new(bytes)),
+        _ => {
+            let mut decoder = GzDecoder::new(bytes);
+            let verified = verify_unpacked(&mut decoder)?;
+            // After `cat *.snap`, the oldest snapshot would be restored.
+            if !decoder.into_inner().starts_with(&GZIP_MAGIC) {
+                return Ok(verified);
+            }
+            "the file contains several snapshots; use only one of them"
+        }
     };
     Err(SnapshotFileError::Compression(problem.to_owned()))
 }

@@ -312,6 +312,10 @@ mod tests {
     fn non_snapshots_are_rejected_with_the_cause() {
         for (bytes, want) in [
             (&b""[..], "failed to decompress snapshot: EOF"),
+            (
+                &STORED.repeat(2),
+                "failed to decompress snapshot: the file contains several snapshots; use only one of them",
+            ),
             (b"garbage\n", "failed to decompress snapshot: unexpected EOF"),
             (b"a text that is long enough", "failed to decompress snapshot: gzip: invalid header"),
         ] {
