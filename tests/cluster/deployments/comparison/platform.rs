@@ -62,9 +62,12 @@ impl<'a> Compose<'a> {
     /// Removes everything that `deploy` could find and use.
     pub(super) fn uninstall(self) {
         self.machine.shell(
-            "set -e; docker ps -aq | xargs -r docker rm -f; docker volume ls -q | xargs -r docker volume rm
-            docker network prune -f; rm -r /opt/projects /opt/docker-compose; resolvectl revert eth0",
+            "set -e; docker ps -aq | xargs -r -n1 docker rm -f; docker volume ls -q | xargs -r docker volume rm
+            rm -r /opt/projects /opt/docker-compose; resolvectl revert eth0",
         );
+        // A prune skips a network that it cannot remove yet, and still succeeds.
+        let prune = "docker network prune -f >/dev/null; docker network ls -q --filter=type=custom";
+        self.machine.shell_until(prune, &str::is_empty);
     }
 }
 
