@@ -49,7 +49,7 @@ pub(super) fn inspect(
     reports.into_iter().filter_map(|(node, reports)| Some((node, reports?))).collect()
 }
 
-/// The ports of one replica of each selected service that an update starts first. A machine that cannot tell is ignored, because a
+/// The ports of one ready replica of each selected service that is not updated in place. A failed request is ignored, because a
 /// deployment must be able to replace broken replicas.
 pub(super) fn listeners(
     remote: &Remote<'_>,
